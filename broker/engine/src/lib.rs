@@ -1,4 +1,4 @@
-//! The stateful parts of a broker: the I/O shells around the state machines of `coord` and the logs of
+//! The stateful parts of a broker: the I/O and tasks that drive the state machines of `coord` and the logs of
 //! `storage`.
 //!
 //! The code is generic over host traits (`host.rs` in each module), which the broker's shard and the

@@ -44,9 +44,10 @@ impl AppendFailure {
     }
 }
 
-/// The limit per stripe, about 1 MiB. A full stripe keeps its newer half.
+/// The maximum number of entries per stripe, about 1 MiB. A full stripe keeps its newer half.
 const ENTRIES_MAX: usize = 28_000;
-/// Clients time out a request after 30 to 60 s by default.
+/// How long entries are kept after the latest rejection. Clients time out a request after 30 to 60 s by
+/// default.
 const RETENTION_MS: i64 = 60_000;
 
 /// The rejected batches of each producer and partition, at one stage of the produce path. Batches must pass
@@ -58,7 +59,7 @@ const RETENTION_MS: i64 = 60_000;
 pub struct Rejections {
     stripes: Vec<Mutex<Stripe>>,
     hasher: RandomState,
-    /// 0 while there are no entries.
+    /// When all entries expire, or 0 while there are none.
     expires_at_ms: AtomicI64,
 }
 

@@ -18,7 +18,7 @@ use crate::small_blocks::SizeClass;
 
 /// The alignment that identifies disk buffers. Every page size is a multiple of it.
 const BUFFER_ALIGN: usize = 4096;
-/// Smaller buffers are not worth a system call.
+/// The minimum size of a mapped buffer. Smaller buffers are not worth a system call.
 const MAPPED_BYTES_MIN: usize = 256 << 10;
 const HUGE_PAGE_BYTES: usize = 2 << 20;
 /// Limits of the cache of freed mappings.
@@ -242,7 +242,7 @@ mod tests {
         assert!(cache.put(1, 1 << 20) && cache.put(2, 9 << 17));
         assert_eq!(cache.take(1 << 19), None);
         assert_eq!(cache.take(9 << 17), Some(2));
-        assert_eq!(cache.take(9 << 17), None, "it is in use");
+        assert_eq!(cache.take(9 << 17), None, "the block is in use");
         let count = (3..).take_while(|address| cache.put(*address, 1 << 20)).count();
         assert_eq!((count, cache.bytes), (15, CACHED_BYTES_MAX), "one block was already cached");
         assert_eq!(

@@ -161,7 +161,7 @@ impl Budget {
             Either::Left((permit, _)) => permit,
             Either::Right((overdraft, _)) => {
                 let empty = self.inner.free.clone().try_acquire_many_owned(0);
-                let overdraft = Some(overdraft.expect("it is never closed"));
+                let overdraft = Some(overdraft.expect("the semaphore is never closed"));
                 Permit { overdraft, ..Permit::from(empty.expect("zero permits are always available")) }
             }
         }

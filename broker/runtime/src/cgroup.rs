@@ -125,8 +125,8 @@ impl Mount {
         Some(Mount { root, mount_point, controllers })
     }
 
-    /// Returns the directories of a cgroup and its mounted ancestors. If the cgroup is outside the mount,
-    /// because that was made in another namespace, the cgroup at the mount point is used.
+    /// Returns the directories of a cgroup and its mounted ancestors. If the mount was made in another
+    /// namespace and does not contain the cgroup, the cgroup at the mount point is used.
     fn directories(&self, group: &str) -> Vec<PathBuf> {
         let group = Path::new(group);
         let relative = group.strip_prefix(&self.root).unwrap_or(Path::new(""));

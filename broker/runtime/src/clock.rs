@@ -1,4 +1,4 @@
-//! The broker's clocks. No other module reads the wall clock.
+//! The broker's clocks.
 //!
 //! Deadlines use [`monotonic_ms`], stored and displayed timestamps use [`wall_clock_ms`], and time-based
 //! deletion uses the [`DeletionClock`].

@@ -8,8 +8,7 @@
 use std::os::fd::{AsRawFd, RawFd};
 use std::sync::atomic::{AtomicI32, Ordering};
 
-/// Descriptors that are opened before any client connects: each shard's rings, sockets and eventfds, and
-/// those of the process.
+/// The number of descriptors that are open before any client connects, such as rings, sockets and eventfds.
 const FIXED_PER_SHARD: u64 = 16;
 const FIXED_PER_PROCESS: u64 = 16;
 /// Short-lived descriptors: compaction, directory scans, connections that are closed right after being
@@ -19,7 +18,7 @@ const TRANSIENT_PER_SHARD: u64 = 16;
 pub const ADMIN_RESERVED: usize = 16;
 /// Links per shard, including connection attempts, that may use the reserve.
 pub const LINKS_RESERVED: usize = 48;
-/// Enough for a store with few segments and a small journal.
+/// The minimum number of descriptors for a store: enough for a few segments and a small journal.
 const STORE_MIN_PER_SHARD: u64 = 36;
 /// The minimum number of client connections for a usable broker.
 const CLIENTS_MIN: u64 = 16;
@@ -87,7 +86,7 @@ impl DescriptorBudget {
     }
 }
 
-/// Global, because the descriptor limit is per process.
+/// The lowest reserved descriptor number. Global, because the descriptor limit is per process.
 static RESERVED_FROM: AtomicI32 = AtomicI32::new(RawFd::MAX);
 
 /// Whether the descriptor is in the range that is unavailable to clients.
@@ -117,7 +116,7 @@ mod tests {
         for requirements in
             [TWO_SHARDS, DescriptorRequirements { shards: 64, is_in_cluster: true, ..TWO_SHARDS }]
         {
-            let error = DescriptorBudget::allocate(100, requirements).expect_err("refused");
+            let error = DescriptorBudget::allocate(100, requirements).expect_err("the limit is too low");
             let needed = error.split("needs ").nth(1).and_then(|rest| rest.split(',').next()?.parse().ok());
             let needed: u64 = needed.expect("a number");
             assert!(

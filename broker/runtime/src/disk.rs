@@ -1,5 +1,6 @@
-//! A shard's disk. Reads, writes and syncs use the shard's ring, and other operations use glommio. The
-//! liveness guard counts each operation as work in flight.
+//! A shard's disk. On io_uring with direct I/O, reads, writes and syncs use the shard's ring, other
+//! operations use glommio, and the shard watchdog counts each operation as work in flight. Otherwise, all
+//! operations run on I/O threads.
 
 use std::path::Path;
 use std::rc::Rc;

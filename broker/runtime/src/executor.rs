@@ -75,11 +75,11 @@ pub struct ExecutorOptions {
 /// and yield voluntarily, so the timer can be long enough to make this rare.
 pub(crate) const PREEMPT_TIMER: Duration = Duration::from_millis(10);
 
-/// Periodic wakeups that resume ready tasks whose work the liveness guard does not track.
+/// The periods of wakeups that resume ready tasks whose work the shard watchdog does not track.
 const HEARTBEATS: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs(7)];
 
-/// The minimum that glommio accepts. It locks this amount three times per executor, and the broker has its
-/// own buffer pools.
+/// The size of glommio's buffer pool: the minimum that it accepts. glommio locks this amount three times per
+/// executor, and the broker has its own buffer pools.
 const IO_MEMORY_BYTES: usize = 64 * 1024;
 
 impl Default for ExecutorOptions {
@@ -145,8 +145,8 @@ pub fn block_on<F: Future + 'static>(future: F) -> io::Result<F::Output> {
         .expect("only glommio suspends the event loop"))
 }
 
-/// glommio's blocking thread panics if an operation completes after its executor is dropped. There is one
-/// such thread, and it works in order.
+/// Waits for glommio's blocking operations, whose thread panics if one completes after the executor is
+/// dropped. There is a single such thread, and it runs operations in order.
 async fn drain_blocking_thread() {
     glommio::executor().spawn_blocking(|| ()).await;
 }

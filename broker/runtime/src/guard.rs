@@ -1,13 +1,13 @@
-//! The liveness guard: a watchdog thread that wakes shards that are parked with work pending.
+//! The shard watchdog: a thread that wakes shards that are parked with work pending.
 //!
 //! glommio can park while tasks are ready (see [`crate::executor::PREEMPT_TIMER`]), and an external wakeup
-//! makes it check again. The guard wakes a shard that has work in flight or messages in its inbox but makes
-//! no progress. It backs off if that has no effect, because a request may be waiting legitimately, as a
-//! delayed fetch does. Startup, shutdown and all disk operations (recovery, the journal, the flusher) also
-//! count as work. Shards without work are never woken, so an idle broker stays idle.
+//! makes it check again. The watchdog wakes a shard that has work in flight or messages in its inbox but
+//! makes no progress. It backs off if that has no effect, because a request may be waiting legitimately, as a
+//! delayed fetch does. Startup, shutdown and disk operations on io_uring (recovery, the journal, the flusher)
+//! also count as work. Shards without work are never woken, so an idle broker stays idle.
 //!
 //! Waking a task has no effect if glommio parks before running it, and that task cannot be woken again. The
-//! guard therefore also interrupts the shard's wait with a signal (see [`crate::interrupt`]).
+//! watchdog therefore also interrupts the shard's wait with a signal (see [`crate::interrupt`]).
 
 use std::cell::Cell;
 use std::future::poll_fn;
@@ -30,7 +30,7 @@ const IDLE_TICK: Duration = Duration::from_millis(50);
 /// The maximum backoff between wakeups of a stalled shard.
 const BACKOFF_TICKS_MAX: u32 = 40;
 
-/// The liveness state of one shard, updated by the shard and monitored by the guard.
+/// The progress and pending work of one shard, updated by the shard and monitored by the watchdog.
 #[derive(Debug, Default)]
 pub struct Pulse {
     progress: AtomicU64,
@@ -77,7 +77,7 @@ impl Pulse {
         self.in_flight.fetch_sub(1, Ordering::Relaxed);
     }
 
-    /// The task that the guard wakes. Spawn it once on the shard.
+    /// The task that the watchdog wakes. Spawn it once on the shard.
     pub async fn run(self: Arc<Self>) {
         self.thread.register_current_thread();
         poll_fn::<(), _>(|cx| {
@@ -124,13 +124,13 @@ impl Pulse {
         self.in_flight.load(Ordering::Relaxed)
     }
 
-    /// How often the guard woke the shard.
+    /// The number of times that the watchdog has woken the shard.
     pub fn guard_wakes(&self) -> u64 {
         self.wakes.load(Ordering::Relaxed)
     }
 
-    /// How often the shard made progress right after the guard woke it: an upper bound on glommio's lost
-    /// wakeups.
+    /// The number of times that the shard made progress right after the watchdog woke it: an upper bound on
+    /// glommio's lost wakeups.
     pub fn guard_rescues(&self) -> u64 {
         self.rescues.load(Ordering::Relaxed)
     }
@@ -143,7 +143,7 @@ impl Drop for InFlight {
     }
 }
 
-/// The guard thread; dropping it stops the thread.
+/// The handle of the watchdog thread. Dropping it stops the thread.
 #[derive(Debug)]
 pub struct LivenessGuard {
     stop: Arc<AtomicBool>,
@@ -173,7 +173,7 @@ impl Drop for LivenessGuard {
     }
 }
 
-/// The guard's state for one shard.
+/// The watchdog's state for one shard.
 #[derive(Default)]
 struct ShardMonitor {
     progress: u64,

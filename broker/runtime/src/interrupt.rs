@@ -6,7 +6,8 @@
 use std::io;
 use std::sync::atomic::{AtomicI32, Ordering};
 
-/// Ignored by default, and not used by libraries in any way that affects the broker.
+/// The interrupting signal. SIGURG is ignored by default, and no library uses it in a way that affects the
+/// broker.
 const SIGNAL: libc::c_int = libc::SIGURG;
 
 extern "C" fn do_nothing(_signal: libc::c_int) {}

@@ -121,7 +121,7 @@ mod tests {
                 .preempt_timer(Duration::from_micros(20))
                 .io_memory(64 * 1024);
             let thread = std::thread::spawn(|| run(builder, async { 7 }));
-            assert_eq!(thread.join().expect("no panic").expect("it ran"), 7);
+            assert_eq!(thread.join().expect("no panic").expect("the executor started"), 7);
         }
     }
 }

@@ -1,7 +1,7 @@
 //! The runtime of a shard: glommio plus a separate io_uring ring, or epoll as a fallback. No other crate of
 //! the broker uses glommio's executor.
 //!
-//! - `executor`: one pinned executor per shard; `launch`: starts executors reliably; `guard`, `interrupt`:
+//! - `executor`: one pinned executor per shard; `launch`: starts executors reliably; `watchdog`, `interrupt`:
 //!   wake an executor that parks with work pending;
 //! - `reactor`: a shard's event loop, ring and timers; `task`: spawn, sleep and timeout;
 //! - `tcp`, `disk`: sockets and files on that ring; `probe`, `uring`: checks of the disk and the kernel at

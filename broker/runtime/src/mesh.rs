@@ -1,5 +1,4 @@
-//! Calls between shards: a closure is sent to the target shard, and its output is sent back. All cross-shard
-//! traffic goes through this module.
+//! Calls between shards: a closure is sent to the target shard, and its output is sent back.
 //!
 //! Each ordered pair of shards has one queue, so calls from one shard to another start in the order in which
 //! they were made. A queue never blocks its sender, and is bounded indirectly: requests in flight are charged
@@ -28,7 +27,7 @@ use tokio::sync::oneshot;
 use crate::guard::Pulse;
 use crate::placement::ShardId;
 
-/// With this many calls in flight to one shard, no more requests are read from sockets.
+/// The number of calls in flight to one shard at which the calling shard stops reading requests from sockets.
 pub const IN_FLIGHT_MAX: usize = 4096;
 
 /// The number of messages handled before yielding to the shard's other tasks.
@@ -96,7 +95,7 @@ pub struct MeshStats {
     pub in_flight: u64,
 }
 
-/// Creates a mesh. Element `n` of the result and of `pulses` belongs to shard `n`.
+/// Creates a mesh. Element `n` of the result and of `progress_signals` belongs to shard `n`.
 pub fn mesh<S>(pulses: &[Arc<Pulse>]) -> Vec<MeshBuilder<S>> {
     let shards = pulses.len();
     let inbox = |pulse: &Arc<Pulse>| Inbox {
@@ -182,7 +181,7 @@ impl<S: HasMesh> Mesh<S> {
         increment(&self.counters.calls);
         increment_by(&self.in_flight[target.0], 1);
         let (sender, receiver) = oneshot::channel();
-        // The liveness guard counts the call as work until the response is consumed.
+        // The shard watchdog counts the call as work until the response is consumed.
         let work = self.pulse().begin_work();
         let response = async move {
             let _work = work;
@@ -275,7 +274,7 @@ impl<S: HasMesh> Mesh<S> {
                 message(state);
                 handled += 1;
                 if handled % BATCH_MAX == 0 {
-                    // Messages may remain, and the liveness guard must see them as pending.
+                    // Messages may remain, and the shard watchdog must see them as pending.
                     inbox.pulse.inbox().raise();
                     crate::yield_now().await;
                 }
@@ -304,7 +303,7 @@ impl<R: Send + 'static> Caller<R> {
     /// Starts `future` on this shard, and sends its output to the calling shard.
     fn respond<S: HasMesh + 'static>(self, state: &Rc<S>, future: LocalBoxFuture<'static, R>) {
         let Caller { origin, sender } = self;
-        // The liveness guard counts the call as work until the response is sent.
+        // The shard watchdog counts the call as work until the response is sent.
         let work = state.mesh().pulse().begin_work();
         let state = Rc::clone(state);
         run_eagerly(future, move |output| {
@@ -320,8 +319,8 @@ impl<R: Send + 'static> Caller<R> {
     }
 }
 
-/// The only place that knows the type of a call's future. The compiler copies a future's code into every
-/// codegen unit that polls it by its type.
+/// Calls `f` and erases the type of its future. The compiler copies a future's code into every codegen unit
+/// that polls it by its concrete type.
 #[inline(never)]
 fn boxed<S, Fut: Future + 'static>(
     f: impl FnOnce(&Rc<S>) -> Fut,
@@ -346,7 +345,7 @@ fn run_eagerly<R: 'static>(future: LocalBoxFuture<'static, R>, on_complete: impl
     }
 }
 
-/// Never completes if the other shard has stopped.
+/// Waits for a response. Never completes if the other shard has stopped.
 async fn receive<R>(receiver: oneshot::Receiver<R>) -> R {
     match receiver.await {
         Ok(output) => output,
@@ -412,9 +411,9 @@ mod tests {
         let test_thread = spawn_executor(Default::default(), move || async move { test(start(first)).await });
         test_thread.expect("an executor").join().expect("the test passes");
         stop.send_replace(true);
-        println!("guard: {} wakes", pulses.iter().map(|pulse| pulse.guard_wakes()).sum::<u64>());
+        println!("watchdog: {} wakes", pulses.iter().map(|pulse| pulse.guard_wakes()).sum::<u64>());
         drop(guard);
-        others.into_iter().for_each(|other| other.join().expect("an orderly end"));
+        others.into_iter().for_each(|other| other.join().expect("a clean exit"));
     }
 
     #[test]

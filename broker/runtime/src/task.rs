@@ -20,8 +20,8 @@ pub fn spawn_boxed(future: LocalBoxFuture<'static, ()>) {
     event_loop::current().spawn(future).detach();
 }
 
-/// Like `futures::future::join_all`, which costs 15 KB of code for each type of future. This one allocates
-/// each future instead, so it is not for the record path.
+/// Like `futures::future::join_all`, but avoids its 15 KB of code per future type by boxing each future. The
+/// allocations make it unsuitable for the record path.
 pub fn join_all<'a, F: Future + 'a>(
     futures: impl IntoIterator<Item = F>,
 ) -> LocalBoxFuture<'a, Vec<F::Output>> {

@@ -29,8 +29,8 @@ const HALF_CLOSED_BACKOFF_MAX: Duration = Duration::from_millis(500);
 struct Readiness {
     events: libc::c_short,
     pending_poll: Option<Operation>,
-    /// Replaces the ring's poll for a writer once the peer has half-closed the socket: io_uring always
-    /// reports POLLRDHUP, so every poll would complete immediately.
+    /// Replaces the ring's poll if epoll cannot register the socket, or for a writer once the peer has
+    /// half-closed it: io_uring always reports POLLRDHUP, so every poll would complete immediately.
     backoff: Option<Box<Backoff>>,
 }
 

@@ -17,7 +17,7 @@ use crate::guard::{LivenessGuard, Pulse};
 use crate::reactor::event_loop::with_glommio;
 use crate::{EventLoopKind, ExecutorOptions, TcpStream, Timer, spawn_executor, timeout, yield_now};
 
-/// Turns a hang into a failure. No passing test reaches it.
+/// The timeout that turns a hang into a failure. No passing test reaches it.
 const DEADLINE: Duration = Duration::from_secs(60);
 
 /// Polls `condition` for up to `limit`, and returns whether it became true.
@@ -58,13 +58,13 @@ fn the_guard_wakes_a_shard_that_parks_with_ready_tasks() {
         }
         last.0 > 0 && last.1.elapsed() > Duration::from_millis(300)
     });
-    println!("without the guard: stalled = {is_stalled} after {} iterations", pulse.progress());
-    // With the guard, the shard makes progress whether or not it has stalled.
+    println!("without the watchdog: stalled = {is_stalled} after {} iterations", pulse.progress());
+    // With the watchdog, the shard makes progress whether or not it has stalled.
     let _guard = LivenessGuard::start(vec![pulse.clone()]).expect("a thread");
     let target = pulse.progress() + 1000;
     assert!(wait_until(DEADLINE, || pulse.progress() >= target));
     stop.store(true, std::sync::atomic::Ordering::Relaxed);
-    executor.join().expect("an orderly end");
+    executor.join().expect("a clean exit");
     println!("with it: {} wakes, {} of them rescues", pulse.guard_wakes(), pulse.guard_rescues());
 }
 
@@ -90,7 +90,7 @@ fn the_guard_wakes_a_shard_that_parks_during_disk_operations() {
             file.close().await.expect("closed");
         }
     });
-    executor.expect("an executor").join().expect("an orderly end");
+    executor.expect("an executor").join().expect("a clean exit");
     println!("{} wakes, {} of them rescues", pulse.guard_wakes(), pulse.guard_rescues());
     assert_eq!(pulse.in_flight(), 0, "nothing is in progress any more");
     // 400 writes and extensions, plus the open and the close. The probe's operations are not counted.
@@ -119,7 +119,7 @@ fn an_idle_executor_is_woken_by_a_ping_but_not_by_the_guard() {
     assert_eq!(pulse.guard_wakes(), 0);
     let _work = pulse.begin_work();
     drop(stop);
-    executor.expect("an executor").join().expect("an orderly end");
+    executor.expect("an executor").join().expect("a clean exit");
     drop(guard);
 }
 
@@ -140,13 +140,13 @@ fn the_probe_disables_polled_io() {
     let hazard = spawn_executor(ExecutorOptions::default(), move || async move {
         with_glommio(is_polled(&unprobed)).await
     });
-    println!("without the probe: polled = {}", hazard.expect("an executor").join().expect("an orderly end"));
+    println!("without the probe: polled = {}", hazard.expect("an executor").join().expect("a clean exit"));
     let probe_dir = dir.path().to_owned();
     let workaround = spawn_executor(ExecutorOptions::default(), move || async move {
         crate::probe::disable_polled_io(&probe_dir, 0).await.expect("probed");
         with_glommio(is_polled(&probed)).await
     });
-    assert!(!workaround.expect("an executor").join().expect("an orderly end"));
+    assert!(!workaround.expect("an executor").join().expect("a clean exit"));
 }
 
 /// Runs a test on epoll, and with the rings of older and current kernels; returns the last outcome.
@@ -159,7 +159,7 @@ fn on_executor<F: Future<Output: Send> + 'static>(
         let (options, test) =
             (ExecutorOptions { event_loop, defer_taskrun, ..Default::default() }, test.clone());
         let executor = spawn_executor(options, || timeout(DEADLINE, test()));
-        executor.expect("an executor").join().expect("an orderly end").expect("no hang")
+        executor.expect("an executor").join().expect("a clean exit").expect("no hang")
     });
     outcome
 }
@@ -203,7 +203,8 @@ fn an_always_ready_task_does_not_starve_sockets_timers_or_glommio() {
 
 #[test]
 fn an_executor_waits_for_abandoned_blocking_operations_before_it_exits() {
-    // Hazard: the blocking thread panics when it completes the first of them, and never runs the others.
+    // Hazard: the blocking thread panics when it completes the first abandoned operation, and never runs the
+    // rest.
     const OPERATIONS: usize = 1000;
     let completed = Arc::new(AtomicUsize::new(0));
     let count = Arc::clone(&completed);
@@ -217,7 +218,7 @@ fn an_executor_waits_for_abandoned_blocking_operations_before_it_exits() {
             let _ = operation.now_or_never();
         }
     });
-    executor.expect("an executor").join().expect("an orderly end");
+    executor.expect("an executor").join().expect("a clean exit");
     assert_eq!(completed.load(Ordering::Relaxed), OPERATIONS);
 }
 

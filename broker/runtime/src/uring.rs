@@ -6,7 +6,7 @@ use io_uring::{IoUring, Probe, opcode};
 
 use crate::limits;
 
-/// glommio refuses to start with less locked memory.
+/// The lowest locked memory limit with which glommio starts.
 const MEMLOCK_BYTES_MIN: u64 = 512 * 1024;
 
 /// Checks that rings can be created. The error is a message for the operator.
@@ -28,18 +28,19 @@ fn check_memlock() -> Result<(), String> {
     }
 }
 
-/// Makes each of the three system calls: a filter may deny any of them.
+/// Tries all three io_uring system calls, because a seccomp filter may deny any of them.
 fn try_ring() -> io::Result<()> {
     let ring = IoUring::new(4)?;
     let mut operations = Probe::new();
     ring.submitter().register_probe(&mut operations)?;
     ring.submit()?;
-    // Linux 5.11. Sandboxes that emulate io_uring have few operations.
+    // `EXT_ARG` needs Linux 5.11. Sandboxes that emulate io_uring support few operations.
     let is_complete = ring.params().is_feature_ext_arg() && operations.is_supported(opcode::Statx::CODE);
     if is_complete { Ok(()) } else { Err(io::Error::from_raw_os_error(libc::EINVAL)) }
 }
 
-/// Podman's default filter returns ENOSYS, as a kernel without io_uring does.
+/// Whether a seccomp filter is active. The errno does not show this: Podman's default filter returns ENOSYS,
+/// as a kernel without io_uring does.
 fn has_seccomp_filter() -> bool {
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
     status.lines().any(|line| line.strip_prefix("Seccomp:").is_some_and(|mode| mode.trim() == "2"))

@@ -44,7 +44,8 @@ struct ActiveState {
     /// The position of the last entry in `image`.
     last_position: LogPosition,
     sessions: BrokerSessions,
-    /// Whether this controller has proposed its `Tenures` record.
+    /// Whether this controller has proposed the `Tenures` record that adds it to the history of active
+    /// controllers.
     has_tenure: bool,
 }
 

@@ -174,7 +174,8 @@ async fn publish_next_batch<H: ControllerHost>(
     Ok(Some(last))
 }
 
-/// A snapshot must be exactly the state after the last committed entry.
+/// Takes a snapshot if one is due and the shards have applied all committed entries. A snapshot must be
+/// exactly the state after the last committed entry.
 fn snapshot_if_due<H: ControllerHost>(shard: &Rc<H>, quorum: &Rc<Quorum<H>>) {
     let is_exact = quorum.backlog().is_empty() && shard.metadata().applied.index() == quorum.applied().index;
     if is_exact && quorum.wants_snapshot() {

@@ -167,8 +167,8 @@ pub async fn sync_metadata<H: ControllerHost>(
     if shard.controller_config().is_standalone() {
         return submit(shard, |_, _| Ok(Decision::unchanged(()))).await;
     }
-    // Controllers of all releases accept an empty request. Those of 0.2 and earlier return their applied
-    // index without a quorum round.
+    // Controllers of all releases accept an empty request. Releases up to 0.2 return their applied index
+    // without a quorum round.
     create_topics_at_controller(shard, &[], timeout).await.map(drop)
 }
 
@@ -362,7 +362,8 @@ pub async fn unregister_broker<H: ControllerHost>(
             let Some(quorum) = quorum.filter(|quorum| quorum.members().learners.contains(&broker)) else {
                 return;
             };
-            // Otherwise the leader would keep sending it the log. A failure has no other effect.
+            // Otherwise the leader would keep replicating the log to the broker. A failure has no other
+            // effect.
             if let Err(error) = quorum.change_members(MemberChange::Remove(broker)).await {
                 broker_log::info!(broker = broker.0, %error, "cannot remove an unregistered broker from the quorum's observers");
             }

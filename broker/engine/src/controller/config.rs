@@ -1,4 +1,4 @@
-//! The settings of the controller shell. The broker derives them from its configuration; the simulator uses
+//! The settings of the controller runtime. The broker derives them from its configuration; the simulator uses
 //! shorter timeouts and smaller limits.
 
 use std::path::PathBuf;
@@ -22,7 +22,7 @@ pub struct AutoRebalance {
     pub interval: Duration,
     /// How long a broker is fenced before its replicas are replaced.
     pub replace_after: Duration,
-    /// No move starts while this many reassignments are ongoing.
+    /// The number of ongoing reassignments at which no further move starts.
     pub moves_max: usize,
     /// The minimum free space that moves leave on a disk.
     pub reserve_bytes: u64,
@@ -75,10 +75,10 @@ pub struct ControllerConfig {
     pub bootstrap_users: Vec<UserLine>,
     /// The maximum size of the entries in one quorum message.
     pub message_bytes_max: u64,
-    /// A snapshot replaces the entries of `metadata.log` once it is this large and has doubled since the last
+    /// The minimum size of `metadata.log` for a snapshot. The log must also have doubled since the last
     /// snapshot.
     pub snapshot_bytes_min: u64,
-    /// The rule that a simulation disables; none in a broker.
+    /// The bug that a simulation has planted; none in a real broker.
     pub planted: Planted,
 }
 
@@ -163,8 +163,8 @@ fn internal_topics(config: &Config) -> Vec<InternalTopic> {
     ]
 }
 
-/// A duration in the unit of the host's clock.
+/// Converts a duration to milliseconds, the unit of the host's clock.
 pub(crate) fn millis(duration: Duration) -> i64 {
-    // Leaves room to add the result to a reading of the clock.
+    // The cap prevents overflow when the result is added to a timestamp.
     duration.as_millis().min(i64::MAX as u128 / 2) as i64
 }

@@ -19,7 +19,7 @@ use crate::replication::stale_leader;
 const LOGGER: &str = "broker::controller::contact";
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
-/// A broker that does not accept a link within this time counts as unreachable.
+/// How long a broker has to accept a link before it counts as unreachable.
 const PROBE_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Reports the unreachable brokers to all shards whenever no heartbeat has had a response for a whole session
@@ -38,7 +38,7 @@ pub(super) async fn monitor<H: ControllerHost>(shard: Rc<H>) {
     }
 }
 
-/// Why this node is not a working member of its cluster, if it is not.
+/// Returns the reason why this node is excluded from its cluster, or `None` if it is a working member.
 pub fn exclusion<H: ControllerHost>(shard: &Rc<H>) -> Option<Exclusion> {
     let (config, metadata, image) = (shard.controller_config(), shard.metadata(), shard.image());
     if config.is_standalone() {

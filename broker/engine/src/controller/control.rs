@@ -61,7 +61,7 @@ pub struct ControllerResponse {
 #[derive(Debug)]
 enum AttemptOutcome {
     Success(ControllerResponse),
-    /// Carries the leader that the node knows, if any.
+    /// The node is not the active controller. Carries its leader hint, if any.
     NotActive(Option<BrokerId>),
     Rejected,
 }
@@ -236,8 +236,8 @@ fn leader<H: ControllerHost>(shard: &Rc<H>) -> BrokerId {
 /// Waits until a node other than `node` becomes the quorum leader.
 async fn wait_until_replaced<H: ControllerHost>(shard: &Rc<H>, node: BrokerId) {
     let Some(quorum) = shard.metadata().quorum() else { return std::future::pending().await };
-    // This may be older than the hint that named `node`: a node outside the quorum does not learn of new
-    // leaders.
+    // The known leadership may be older than the hint that named `node`: a node outside the quorum does not
+    // learn of new leaders.
     let known = quorum.leadership();
     quorum
         .wait_for_leadership(move |current| {

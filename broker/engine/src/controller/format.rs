@@ -27,7 +27,8 @@ pub(super) async fn check_nodes<H: ControllerHost>(
     let checks = nodes.into_iter().map(async |node| match shard.fetch_peer_info(node).await {
         Ok(peer_info) if peer_info.format_version >= version => None,
         Ok(_) => Some(format!("Node {node} runs an older release: upgrade it first.")),
-        // A retired controller, which can be unregistered only afterward.
+        // An unreachable retired controller must not block the upgrade, because it can be unregistered only
+        // after the upgrade.
         Err(_) if !required.contains(&node) => None,
         Err(error) => {
             Some(format!("Node {node} is unreachable ({error}): start it, or remove it from the cluster."))

@@ -1,8 +1,8 @@
-//! What the controller shell needs from a shard.
+//! The interface that the controller runtime needs from a shard.
 //!
-//! The shell reaches the disk, links, clocks, randomness and tasks only through its host, so the simulator
-//! runs it unchanged. Code in this directory must also stay deterministic in other ways: no `Instant::now`,
-//! no iteration over hash maps, no `tokio::sync::watch`.
+//! The controller reaches the disk, links, clocks, randomness and tasks only through its host, so the
+//! simulator runs it unchanged. Code in this directory must also stay deterministic in other ways: no
+//! `Instant::now`, no iteration over hash maps, no `tokio::sync::watch`.
 
 use std::io;
 use std::path::Path;
@@ -43,7 +43,7 @@ pub enum QuorumEvent<'a> {
     Applied(u64),
     /// This node rejected a message from another member.
     Rejected(&'a MessageError),
-    /// The shell cannot continue and is about to stop the node.
+    /// A fatal controller error is about to stop the node.
     Failed(&'a ControllerError),
 }
 
@@ -97,7 +97,8 @@ pub trait ControllerHost: AppendHost + DialHost + HasMesh {
         false
     }
 
-    /// The size of the file systems of the data directories, if it is known.
+    /// The total and usable space of the data directories, if known. The fullest disk limits the usable
+    /// space.
     fn disk_space(&self) -> Option<FileSystemSpace>;
 
     /// Applies committed records to the shard's image and logs.
@@ -133,7 +134,7 @@ pub trait ControllerHost: AppendHost + DialHost + HasMesh {
     fn on_quorum_event(&self, _event: QuorumEvent<'_>) {}
 }
 
-/// Stops the node because the shell cannot continue.
+/// Stops the node after a fatal controller error.
 pub(super) fn fail(shard: &impl ControllerHost, error: &ControllerError) {
     shard.on_quorum_event(QuorumEvent::Failed(error));
     shard.fail(error.to_string());

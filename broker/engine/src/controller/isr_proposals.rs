@@ -1,5 +1,5 @@
-//! Sends the ISR changes that a shard's leaders propose to the active controller: one AlterPartition request
-//! at a time, with everything that is queued.
+//! Sends the ISR changes that a shard's leaders propose to the active controller, batched into one
+//! AlterPartition request at a time.
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -66,7 +66,7 @@ async fn send_queued<H: ControllerHost>(shard: Rc<H>) {
             let rejection = match outcome {
                 Ok(()) => continue,
                 Err(ErrorCode::INELIGIBLE_REPLICA) => AlterPartitionError::Ineligible,
-                // The metadata shows whether it was superseded; otherwise the replica retries.
+                // The metadata shows whether the proposal was superseded; otherwise the replica retries.
                 Err(_) => AlterPartitionError::Outdated,
             };
             replicas::on_alter_rejected(

@@ -183,8 +183,8 @@ async fn try_register<H: ControllerHost>(
     .await
 }
 
-/// Reports the directory id of a controller-only node to the active controller. It always does, because the
-/// local image may be too old to show whether the id is registered.
+/// Reports the directory id of a controller-only node to the active controller. The report is unconditional,
+/// because the local image may be too old to show whether the id is registered.
 pub(super) async fn report_directory<H: ControllerHost>(shard: Rc<H>) {
     let Some(endpoint) = &shard.controller_config().cluster_endpoint else { return };
     let directory = shard.metadata().directory_id.get();

@@ -1,13 +1,12 @@
-//! The controller shell: the I/O around `coord::quorum` and `coord::metadata`. It runs in the broker and,
-//! unchanged, in the simulator.
+//! The controller runtime: the I/O and tasks that drive `coord::quorum` and `coord::metadata`. It runs in the
+//! broker and, unchanged, in the simulator.
 //!
-//! - `host`: what the shell needs from a shard; `config`: its settings; `shard_metadata`: its state on one
-//!   shard;
+//! - `host`: the interface to the shard; `config`: settings; `shard_metadata`: per-shard state;
 //! - `quorum`: this node's side of the metadata quorum, on shard 0, with `journal` (`metadata.log`) and
 //!   `peers` (outgoing messages);
 //! - `apply`, `publish`: deliver committed entries to all shards, in order;
 //! - `active`: decides on commands while this node is the active controller; `tasks`: its background tasks;
-//! - `control`: requests to the active controller; `registration`: the handlers of those that only nodes
+//! - `control`: requests to the active controller; `registration`: handlers of the requests that only nodes
 //!   send;
 //! - `membership`: this broker's registration, heartbeats and controlled shutdown;
 //! - `connectivity`: whether the node is isolated from its cluster, and which brokers it still reaches;

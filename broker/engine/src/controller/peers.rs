@@ -26,7 +26,7 @@ const LOGGER: &str = "broker::controller::peers";
 /// Each link starts with a preamble: version u8 (= 1) | id of the sender's data directory, 16 bytes.
 const PREAMBLE_VERSION: u8 = 1;
 const PREAMBLE_BYTES: usize = 17;
-/// A link that closes sooner than this is redialed only after a backoff.
+/// The minimum lifetime of a stable link. A link that closes sooner is redialed only after a backoff.
 const STABLE_LINK_MS: i64 = 1000;
 /// The maximum number of queued messages per member.
 const QUEUE_MAX: usize = 512;
@@ -70,8 +70,8 @@ impl Peers {
         queue.enqueued.notify_one();
     }
 
-    /// Dials a member immediately if the last attempt has failed: it has just sent a request that cannot
-    /// wait.
+    /// Cancels the backoff before the next dial. Called when the member has sent a vote request, whose
+    /// response is urgent.
     pub(crate) fn redial(&self, member: BrokerId) {
         if let Some(queue) = self.queues.borrow().get(&member) {
             queue.redial.notify_waiters();

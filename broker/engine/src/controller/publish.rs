@@ -27,7 +27,8 @@ pub(crate) async fn image_to_all_shards<H: ControllerHost>(
     shard: &Rc<H>,
     image: MetadataImage,
 ) -> Result<(), ControllerError> {
-    // One shard may still be writing to a directory whose name a new topic needs on another one.
+    // Drop deleted topics on all shards first: a recreated topic may need a directory that another shard is
+    // still writing to.
     let next = Arc::new(image.clone());
     let drop_topics = move |shard: &Rc<H>| shard.drop_topics(next);
     shard.mesh().call_all(drop_topics).await.into_iter().collect::<Result<(), _>>()?;

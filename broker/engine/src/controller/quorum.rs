@@ -1,8 +1,8 @@
-//! The I/O shell of [`QuorumNode`] on shard 0: ticks, the journal, messages and committed entries.
+//! Drives [`QuorumNode`] on shard 0: ticks, the journal, messages and committed entries.
 //!
-//! Every input is followed by [`Quorum::dispatch_output`], which passes records to the journal task, messages
-//! to [`super::peers`], and committed entries to the [`super::apply`] task. None of this awaits, so inputs
-//! never overlap.
+//! Inputs are followed by [`Quorum::dispatch_output`], which passes records to the journal task, messages to
+//! [`super::peers`], and committed entries to the [`super::apply`] task. None of this awaits, so inputs never
+//! overlap.
 //!
 //! A standalone node has no periodic ticks and no messages: it elects itself once, and an entry is committed
 //! when it is durable in the journal.
@@ -89,7 +89,7 @@ pub struct Quorum<H: ControllerHost> {
     journal_size: Rc<JournalSize>,
     /// The number of the last [`Persist`] handed to the journal.
     submitted: Cell<u64>,
-    /// The number of the last one that is durable.
+    /// The number of the last durable `Persist`.
     durable: Watched<u64>,
     peers: Peers,
     backlog: RefCell<VecDeque<CommittedChange>>,
@@ -105,7 +105,7 @@ pub struct Quorum<H: ControllerHost> {
     unknown_directories: RefCell<BTreeSet<Uuid>>,
     /// Whether the leader relies on entries that this node has acknowledged and then lost.
     has_lost_entries: Watched<bool>,
-    /// Whether the leader's log has been compared with this one, and lacks nothing.
+    /// Whether the leader's log is known to contain all entries that this node has committed.
     is_verified: Watched<bool>,
     /// When each member last responded, unless its link has closed since.
     last_response_ms: RefCell<BTreeMap<BrokerId, MonotonicMs>>,
@@ -248,8 +248,8 @@ impl<H: ControllerHost> Quorum<H> {
         Some((snapshot_index, topic.or(records)?))
     }
 
-    /// A node that is starting, or has no partitions, stays up to report its state. A serving broker stops:
-    /// it must not lead partitions by metadata that the cluster does not have.
+    /// Logs a divergence. A starting or controller-only node stays up to report its state. A serving broker
+    /// stops, because it must not lead partitions based on metadata that the cluster does not have.
     fn report_divergence(&self, leader: BrokerId, evidence: &str) {
         let shard = self.shard();
         broker_log::error!(leader = leader.0, evidence, "{}", Exclusion::Diverged);
@@ -258,12 +258,13 @@ impl<H: ControllerHost> Quorum<H> {
         }
     }
 
-    /// Whether this node has left the quorum, because the leader lacks entries that it has committed.
+    /// Whether this node has left the quorum because the leader lacks entries that this node has committed.
     pub fn has_diverged(&self) -> bool {
         self.node.borrow().has_diverged()
     }
 
-    /// Waits until the leader is known to lack nothing that this node has committed.
+    /// Waits until the leader is known to have all of this node's committed entries, or this node is found to
+    /// have lost entries.
     pub(super) async fn wait_until_verified(&self) {
         select(
             pin!(self.is_verified.wait_for(|is_verified| is_verified)),
@@ -536,7 +537,7 @@ impl<H: ControllerHost> Quorum<H> {
         next_batch(&mut self.backlog.borrow_mut())
     }
 
-    /// Whether a snapshot should be taken as soon as this node's image is that of the last committed entry.
+    /// Whether a snapshot should be taken as soon as all committed entries are applied.
     pub(super) fn wants_snapshot(&self) -> bool {
         let bytes_min = self.shard().controller_config().snapshot_bytes_min;
         self.wants_snapshot.get()

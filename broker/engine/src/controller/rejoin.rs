@@ -61,7 +61,7 @@ pub(super) async fn foreign_voter<H: ControllerHost>(shard: &Rc<H>, voters: &[Br
     join_all(checks).await.into_iter().flatten().next()
 }
 
-/// Gives the data directory a new id, because it is an older state of the registered one, and the cluster
+/// Gives the data directory a new id, because it has been rolled back since its registration, and the cluster
 /// must not rely on its contents.
 pub(super) fn reset_directory_identity(shard: &impl ControllerHost) {
     broker_log::warn!(
@@ -71,7 +71,7 @@ pub(super) fn reset_directory_identity(shard: &impl ControllerHost) {
     generate_directory_id(shard);
 }
 
-/// Handles the loss of the metadata log, and with it of this node's votes. Gives the directory a new id, but
+/// Handles the loss of the metadata log, which also held this node's votes. Gives the directory a new id, but
 /// only once the other nodes have an active controller: until then an operator may have to restore the file.
 pub(super) async fn handle_lost_log<H: ControllerHost>(shard: &Rc<H>, reason: &str) {
     broker_log::error!(
@@ -88,9 +88,9 @@ pub(super) async fn handle_lost_log<H: ControllerHost>(shard: &Rc<H>, reason: &s
     std::future::pending().await
 }
 
-/// Waits until the leader has been seen to have all entries that this node has committed. A registration with
-/// a quorum that has lost some would mark this directory as restored from a backup, although it is the intact
-/// one. Fails if there is no active controller.
+/// Waits until the leader is known to have all entries that this node has committed, or until a timeout if
+/// the leader does not contact this node. Registering with a quorum that has lost entries would wrongly mark
+/// this intact directory as restored from a backup. Fails if there is no active controller.
 pub(super) async fn verify_log<H: ControllerHost>(shard: &Rc<H>) -> Result<(), ControllerError> {
     let quorum = shard.metadata().quorum().ok_or(ControllerError::NotActive)?;
     // The leader sends nothing to a node that is no longer a member.
@@ -107,8 +107,8 @@ pub(super) async fn verify_log<H: ControllerHost>(shard: &Rc<H>) -> Result<(), C
     outcome
 }
 
-/// Never returns on a node that has diverged. It has reported that, and stays as it is until an operator
-/// stops it.
+/// Blocks forever if this node has diverged. The divergence is already reported, and the node's state is
+/// preserved until an operator stops it.
 pub(super) async fn halt_if_diverged(shard: &impl ControllerHost) {
     if shard.metadata().quorum().is_some_and(|quorum| quorum.has_diverged()) {
         std::future::pending().await
@@ -121,9 +121,9 @@ fn generate_directory_id(shard: &impl ControllerHost) {
     shard.metadata().directory_id.set(directory_id);
 }
 
-/// The id for a new registration: a version 8 UUID that starts with the token of the directory's last
-/// confirmed registration and ends with that of this one. The new token is durable, and is used until a
-/// registration is confirmed.
+/// Returns the incarnation id for a new registration: a version 8 UUID that starts with the token of the
+/// directory's last confirmed registration and ends with the pending token. The pending token is durable, and
+/// is reused until a registration is confirmed.
 pub(super) fn next_incarnation(shard: &impl ControllerHost) -> Uuid {
     let mut tokens = (0, 0);
     update_identity(shard, |identity| {
@@ -159,9 +159,9 @@ pub(super) fn previous_broker_epoch(shard: &impl ControllerHost) -> i64 {
     identity.and_then(|identity| identity.broker_epoch.try_into().ok()).unwrap_or(0)
 }
 
-/// Whether the `new` incarnation follows from the directory state of the `known` one. `None` if the ids are
-/// inconclusive: those of older releases are random, and one from a quorum recovery may be outdated, unless
-/// the directory `has_earlier_epoch`.
+/// Whether the `new` incarnation succeeds or retries the `known` registration, so that the directory has not
+/// been rolled back. Returns `None` if the ids are inconclusive: older releases use random ids, and an id
+/// from a quorum recovery may be outdated unless `has_earlier_epoch` is set.
 pub(super) fn is_continuation(known: Uuid, new: Uuid, has_earlier_epoch: bool) -> Option<bool> {
     let has_tokens = |id: Uuid| id.get_version() == Some(uuid::Version::Custom);
     let matches =

@@ -32,7 +32,7 @@ const STALL_DIVISOR: i64 = 3;
 /// How often offline partitions are checked for a possible election, if the metadata has changed.
 const ELECTION_INTERVAL_MS: i64 = 1_000;
 
-/// How often internal topics are compared with the size of the cluster.
+/// How often the replication factors of internal topics are compared with the number of brokers.
 const GROWTH_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Spawns the tasks of `term`. They exit when the term ends.
@@ -77,8 +77,8 @@ async fn initialize<H: ControllerHost>(shard: &Rc<H>) -> Result<(), ControllerEr
     OptionFuture::from(elected).await.transpose().map(drop)
 }
 
-/// Creates the configured users in a cluster that has none, unless a restore is about to bring its own. The
-/// reply is their count.
+/// Creates the configured users in a cluster that has none, unless a restore is in progress and will supply
+/// the users. The reply is the number of users created.
 pub fn create_bootstrap_users(
     image: &MetadataImage,
     users: Vec<UserLine>,
@@ -133,13 +133,14 @@ async fn watch_sessions<H: ControllerHost>(shard: Rc<H>, term: u64) {
     }
 }
 
-/// Unclean elections that became possible because a partition lost its last in-sync replica, or because a
-/// config changed.
+/// Schedules the unclean elections that become possible when a partition loses its last in-sync replica, or a
+/// config changes.
 #[derive(Default)]
 struct Elections {
     due_ms: MonotonicMs,
-    /// The end of the metadata log at the last check, and the default of `unclean.leader.election.enable`.
-    /// That changes only when its record is applied, which is after the log has grown.
+    /// The metadata log end offset and the default of `unclean.leader.election.enable` at the last check. The
+    /// default is tracked separately, because it changes only when its record is applied, after the log has
+    /// grown.
     checked: Option<(i64, bool)>,
 }
 
@@ -191,8 +192,8 @@ async fn rebalance_leaders<H: ControllerHost>(shard: Rc<H>, term: u64, interval:
     }
 }
 
-/// Adds replicas to internal topics as brokers join, and warns once about each that is configured to have
-/// only one.
+/// Adds replicas to internal topics as brokers join, and warns once about each topic that is configured with
+/// replication factor 1.
 async fn size_internal_topics<H: ControllerHost>(shard: Rc<H>, term: u64) {
     let targets = &shard.controller_config().internal_topics;
     let mut unreplicated: Vec<_> = targets.iter().filter(|topic| topic.replication_factor == 1).collect();

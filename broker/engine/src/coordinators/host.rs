@@ -1,4 +1,4 @@
-//! What coordinators need from the shard that hosts them.
+//! The interface that coordinators need from the shard that hosts them.
 
 use std::future::Future;
 use std::rc::Rc;
@@ -38,7 +38,7 @@ pub trait CoordinatorHost<C: Coordinator>: AppendHost {
     /// Logs the result of loading `partitions`.
     fn on_loaded(&self, partitions: &[Rc<Partition<Self, C>>], report: &LoadReport);
 
-    /// The current monotonic and wall-clock time.
+    /// The current monotonic, wall-clock and validated wall-clock time.
     fn now(&self) -> Now;
 
     /// Lets the shard's other tasks run.

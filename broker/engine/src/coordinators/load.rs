@@ -25,7 +25,7 @@ const READ_BYTES: usize = 1 << 20;
 /// The replay yields after this many bytes of records.
 const YIELD_INTERVAL_BYTES: usize = 128 << 10;
 
-/// The backoff between load attempts doubles from this value.
+/// The initial backoff between load attempts. It doubles after each failure.
 const RETRY_BACKOFF_MIN: Duration = Duration::from_secs(1);
 const RETRY_BACKOFF_MAX: Duration = Duration::from_secs(60);
 

@@ -30,7 +30,7 @@ pub fn append<H: CoordinatorHost<C>, C: Coordinator>(
     // appends.
     if !appended.outcome.duplicate {
         partition.last_appended.replace(Some(appended.clone()));
-        replay(&BatchView::parse(batch).expect("it was validated"), coordinator);
+        replay(&BatchView::parse(batch).expect("the batch was validated"), coordinator);
     }
     Ok(appended)
 }

@@ -1,4 +1,4 @@
-//! Hosts coordinators: the I/O shell around [`coord::coordinator::Coordinator`], shared by all kinds.
+//! The coordinator runtime: loads and drives any kind of [`coord::coordinator::Coordinator`].
 //!
 //! - `host`: what coordinators need from their shard;
 //! - [`hosted`]: the coordinators of one kind on one shard;

@@ -15,7 +15,7 @@ use protocol::wire::Few;
 /// The maximum decompressed size of one batch or wrapper message. Matches the limit of
 /// [`crate::data::append`].
 pub const DECOMPRESSED_BYTES_MAX: usize = 128 << 20;
-/// Converting up to this many uncompressed bytes is cheaper than a handoff to another thread.
+/// The maximum uncompressed size that is converted inline, which is cheaper than a handoff to another thread.
 const INLINE_BYTES_MAX: usize = 64 << 10;
 
 pub struct ProducedMessageSet {

@@ -1,4 +1,4 @@
-//! What the data path needs from its shard.
+//! The interface that the data path needs from its shard.
 
 use std::rc::Rc;
 

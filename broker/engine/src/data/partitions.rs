@@ -11,7 +11,7 @@ use uuid::Uuid;
 
 use super::host::AppendHost;
 
-/// A partition that this broker leads, or at least has a replica of.
+/// A partition that this broker leads.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct LeaderPartition {
     pub id: TopicIdPartition,

@@ -141,7 +141,7 @@ impl ReadResult {
 /// Which partitions with data return at least one batch, even if it exceeds the limits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum MinOneBatch {
-    /// No partition, because those of other shards exhaust the request's limit.
+    /// No partition, because partitions on other shards exhaust the request's limit.
     Never,
     /// Only the first partition with data.
     First,
@@ -190,8 +190,8 @@ pub async fn read_within<H: DataHost>(
 /// Reads the partitions in order.
 ///
 /// The data is charged to the shard's memory budget first. If no memory is available within
-/// [`BUDGET_TIMEOUT`], the results are empty. Otherwise, two requests that each hold memory of one shard and
-/// wait for another's would deadlock.
+/// [`BUDGET_TIMEOUT`], the results are empty. Without the timeout, two requests that each hold memory of one
+/// shard and wait for another's would deadlock.
 pub async fn read_all<H: DataHost>(
     shard: Rc<H>,
     reads: Few<PartitionRead>,
@@ -251,8 +251,8 @@ fn available_bytes<D: Disk>(resolved: &[ResolvedRead<D>], limits: &ReadLimits) -
     available
 }
 
-/// The largest batch that may have to be read from disk although it exceeds the limits, or 0. Readers share
-/// the batches in memory.
+/// The size of the largest batch that may have to be read from disk although it exceeds the limits, or 0.
+/// Cached batches do not count, because readers share them.
 async fn oversized_batch_bytes<D: Disk>(resolved: &[ResolvedRead<D>], limits: &ReadLimits) -> usize {
     let partitions = match limits.min_one_batch {
         MinOneBatch::Never => 0,

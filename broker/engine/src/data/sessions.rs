@@ -1,9 +1,9 @@
 //! Fetch sessions (KIP-227), which cache a consumer's partitions between requests.
 //!
 //! A consumer lists its partitions once. Later requests and responses carry only the partitions that have
-//! changed. [`FetchSessions`] is a pure core: [`FetchSessions::begin`] turns a request into the list of
-//! partitions to read, and [`FetchSessions::finish`] selects the results for the response. It does no I/O,
-//! and time is an argument.
+//! changed. [`FetchSessions::begin`] turns a request into the list of partitions to read, and
+//! [`FetchSessions::finish`] selects the results for the response. [`FetchSessions`] does no I/O, and the
+//! caller supplies the time.
 //!
 //! Each shard holds the sessions of its own connections, and a session moves with its connection. A client
 //! that reconnects to another shard gets `FETCH_SESSION_ID_NOT_FOUND` and creates a new session, as the
@@ -44,8 +44,8 @@ pub struct FetchPartition {
 }
 
 impl FetchPartition {
-    /// Whether a session may keep it. Sessions are limited by their number of partitions, which bounds their
-    /// memory only if names are short.
+    /// Whether a session may cache this partition. Sessions are limited by their number of partitions, which
+    /// bounds their memory only if topic names are short.
     fn is_cacheable(&self) -> bool {
         !matches!(&self.topic, TopicRef::Name(name) if name.len() > MAX_NAME_LENGTH)
     }
@@ -65,7 +65,7 @@ pub struct PartitionSummary {
     pub has_hint: bool,
 }
 
-/// Identifies a session within the shard.
+/// Identifies a session within the broker.
 pub type SessionId = i32;
 
 /// The partitions to read for a request, and the session context for [`FetchSessions::finish`].
@@ -108,7 +108,7 @@ pub struct SessionLimits {
     pub slots: usize,
     /// The maximum number of cached partitions across all sessions.
     pub partitions: usize,
-    /// A session idle for longer, in ms, may be evicted by any other (Kafka: 120,000).
+    /// The idle time, in ms, after which any new session may evict a session (Kafka: 120,000).
     pub evict_idle_ms: i64,
 }
 

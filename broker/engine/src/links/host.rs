@@ -1,4 +1,4 @@
-//! What links to other nodes need from a shard.
+//! The interface that a shard provides for opening links to other nodes.
 
 use std::rc::Rc;
 

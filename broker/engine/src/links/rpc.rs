@@ -30,8 +30,8 @@ const LOGGER: &str = "broker::cluster::asking";
 const VERSION: u8 = 1;
 const REQUEST_HEADER_BYTES: usize = 9;
 const CORRELATION_BYTES: usize = 8;
-/// After a response of this size, the receiver yields so that the caller can charge or drop it. Otherwise a
-/// fast link could exhaust memory.
+/// The response size from which the receiver yields, so that the caller can charge or drop the response.
+/// Otherwise a fast link could exhaust memory.
 const LARGE_RESPONSE_BYTES: usize = 64 << 10;
 
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);

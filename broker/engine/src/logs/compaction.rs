@@ -43,12 +43,12 @@ pub async fn run<H: LogsHost + crate::remote::RemoteHost>(shard: Rc<H>) {
         loop {
             let budgets = &shard.info().budgets;
             let _permit = {
-                // Another shard releases the permit, so the liveness guard must cover a missed wakeup.
+                // Another shard releases the permit, so the shard watchdog must cover a missed wakeup.
                 let _in_flight = shard.pulse().begin_work();
                 budgets.compaction_permits.acquire().await
             };
-            // Tombstone retention depends on the wall clock, so skip compaction while the clock is not
-            // trusted.
+            // Tombstone retention depends on the wall clock, so skip compaction until a clock jump has been
+            // validated.
             let Some(now_ms) = shard.info().clock.stable_now_ms().filter(|_| !shard.is_closing()) else {
                 break;
             };
@@ -134,7 +134,7 @@ impl<H: LogsHost> CleanerHost for ShardCleanerHost<H> {
         R: Send + 'static,
         F: FnOnce() -> R + Send + 'static,
     {
-        // The result comes from another thread, so the liveness guard must cover a missed wakeup.
+        // The result comes from another thread, so the shard watchdog must cover a missed wakeup.
         let _in_flight = self.shard.pulse().begin_work();
         self.shard.background().run(work).await
     }

@@ -1,4 +1,4 @@
-//! What log maintenance needs from its shard.
+//! The interface that log maintenance needs from its shard.
 
 use std::sync::Arc;
 
@@ -12,7 +12,7 @@ use crate::metadata::MetadataHost;
 
 /// A shard that maintains its logs.
 pub trait LogsHost: DataHost<Disk = DirectDisk> + MetadataHost {
-    /// The progress signal that the liveness guard monitors.
+    /// The signal that the shard watchdog monitors.
     fn pulse(&self) -> &Arc<Pulse>;
 
     /// Idle-priority threads.
@@ -21,9 +21,11 @@ pub trait LogsHost: DataHost<Disk = DirectDisk> + MetadataHost {
     /// The replicas that this shard is moving to other directories.
     fn moves(&self) -> &Moves;
 
-    /// The memory used by this shard's group and transaction coordinators, in bytes.
+    /// The memory of this shard's group and transaction coordinators and share partitions, plus its share of
+    /// the HTTP memory, in bytes.
     fn coordinator_bytes(&self) -> usize;
 
-    /// Reports to the active controller that this shard's disk has become full, or has free space again.
+    /// Reports to the active controller that this shard's store rejects appends because its disk is full, or
+    /// accepts them again.
     fn report_disk_full(&self, is_full: bool) -> LocalBoxFuture<'static, ()>;
 }

@@ -31,9 +31,9 @@ use crate::replication::throttle;
 
 const LOGGER: &str = "broker::data::logs::moves";
 
-/// The replica is suspended after a pass that has copied at most this much.
+/// The catch-up threshold: the replica is suspended after a pass that has copied at most this many bytes.
 const LAST_PASS_BYTES: u64 = 8 << 20;
-/// How soon a throttled move notices a cancellation or a new rate.
+/// The interval at which a throttled move checks for a cancellation or a new rate.
 const THROTTLE_CHECK_MS: u64 = 500;
 /// How long a request waits for a cancelled move to end. In its final steps, a move depends on the
 /// controller.
@@ -44,9 +44,9 @@ const RETRY_BACKOFF: Duration = Duration::from_millis(50);
 #[derive(Default)]
 pub struct Moves {
     ongoing: RefCell<BTreeMap<TopicIdPartition, Rc<Move>>>,
-    /// Requests are handled one at a time.
+    /// Serializes move requests.
     requests: Mutex<()>,
-    /// A shard copies one log at a time.
+    /// Held during a copy, so that a shard copies one log at a time.
     copying: Mutex<()>,
 }
 
@@ -230,7 +230,8 @@ pub async fn set_directory<H: ControllerHost>(
     }
 }
 
-/// Waits until all shards have applied what this one has. `false` if the broker stops first.
+/// Waits until all shards have reached this shard's metadata offset. Returns `false` if the broker stops
+/// first.
 async fn all_shards_caught_up<H: LogsHost + ControllerHost>(shard: &Rc<H>) -> bool {
     let offset = shard.image().next_offset();
     let has_applied = move |other: &Rc<H>| std::future::ready(other.image().next_offset() >= offset);

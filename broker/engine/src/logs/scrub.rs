@@ -13,7 +13,7 @@ use crate::data::host::AppendHost;
 
 const LOGGER: &str = "broker::data::scrub";
 
-/// The first pass waits this long at most, so that it also runs on a broker that is restarted often.
+/// The maximum delay before the first pass, so that it also runs on a broker that is restarted often.
 const FIRST_DELAY: Duration = Duration::from_secs(600);
 /// The bytes charged to the rate limit for opening a segment.
 const SEGMENT_COST_BYTES: usize = 16 << 10;
@@ -46,8 +46,8 @@ pub async fn run<H: LogsHost>(shard: Rc<H>) {
     }
 }
 
-/// Verifies all logs once, from the one at position `first` on, wrapping around. `pace` is awaited with the
-/// size of each read. Returns false if a disk error or the shutdown has left segments unread.
+/// Verifies all logs once, starting at index `first` and wrapping around. `pace` is awaited with the size of
+/// each read. Returns false if a disk error or the shutdown has left segments unread.
 pub async fn pass(shard: &impl AppendHost, first: usize, pace: impl AsyncFn(usize)) -> bool {
     let (mut ids, mut is_complete) = (shard.store().partitions(), true);
     let first = first % ids.len().max(1);

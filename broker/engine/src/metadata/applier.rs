@@ -78,9 +78,9 @@ fn missing_in(image: &MetadataImage, source: &MetadataImage) -> Vec<Uuid> {
     source.topics().map(|topic| topic.id).filter(|id| image.topic_by_id(*id).is_none()).collect()
 }
 
-/// Removes the topics that the `next` image lacks. Those that it lists as deleted are handled like a
-/// `RemoveTopic` record. The logs of the others are quarantined, and their committed offsets are kept unless
-/// another topic has taken the name.
+/// Removes the topics that the `next` image lacks. A topic that `next` lists as deleted is handled like a
+/// `RemoveTopic` record. For any other topic, the logs are quarantined, and the committed offsets are kept
+/// unless another topic has taken the name.
 pub async fn drop_topics<H: MetadataHost>(host: &Rc<H>, next: &MetadataImage) -> Result<(), ControllerError> {
     let missing = missing_in(next, &host.image());
     let (deleted, unknown): (Vec<_>, Vec<_>) = missing.into_iter().partition(|id| next.is_deleted(*id));

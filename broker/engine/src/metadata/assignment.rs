@@ -49,7 +49,7 @@ pub async fn remove_deleted<H: MetadataHost>(
 }
 
 /// Moves the partitions that `image` does not assign to this directory to `target`, because the entries that
-/// assigned them may be lost. Those of deleted topics are left for [`remove_deleted`].
+/// assigned them may be lost. Partitions of deleted topics are left for [`remove_deleted`].
 pub async fn quarantine_strays(
     disk: &impl Disk,
     data_dir: &Path,

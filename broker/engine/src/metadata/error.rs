@@ -10,7 +10,7 @@ pub enum ControllerError {
     /// The controller rejected the command.
     #[error(transparent)]
     Rejected(#[from] CoordError),
-    /// The metadata log, or a shard's disk, failed: the broker is about to stop.
+    /// A fatal error, such as a failure of the metadata log or a shard's disk. The broker is about to stop.
     #[error("cannot write the metadata log: {0}")]
     Failed(String),
     /// This node is not the active controller. The command may or may not take effect.
@@ -19,7 +19,7 @@ pub enum ControllerError {
     /// The quorum has too many uncommitted entries, or cannot change its membership yet.
     #[error("the metadata quorum is temporarily not accepting changes")]
     Busy,
-    /// The controller has stopped.
+    /// The controller is not running, or rejected a forwarded request without a response.
     #[error("the controller has stopped")]
     Stopped,
 }

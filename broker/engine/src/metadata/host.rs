@@ -1,4 +1,4 @@
-//! What applying metadata changes needs from a shard.
+//! The interface that the metadata applier needs from a shard.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;

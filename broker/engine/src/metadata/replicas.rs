@@ -62,7 +62,7 @@ pub fn on_record_replayed<H: MetadataHost>(host: &Rc<H>, record: &MetadataRecord
             }
         }
         MetadataRecord::RemoveTopic { topic_id } => remove_topic(host, *topic_id),
-        // A restore begins or ends before the first lease.
+        // Only records without a lease epoch can start or end a restore.
         MetadataRecord::Backup(backup) if backup.lease_epoch == 0 => {
             image.topics().for_each(|topic| update_topic(host, &image, topic, Source::Record))
         }
@@ -158,7 +158,7 @@ fn update_partition<H: MetadataHost>(
     }
     let Some(log) = log.filter(|_| is_running) else { return };
     if log.is_unverified() {
-        // Tiered storage fills or restarts the log first. Until then it is a replica that has not started.
+        // Tiered storage must first load or reset the log. Until then, the replica stays stopped.
         host.notify_coordinators(ShardChange::ReplicaStopped(topic, partition));
         log.set_high_watermark_mode(HighWatermarkMode::Replicated);
         return replicas.remove(&id);

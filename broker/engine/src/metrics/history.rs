@@ -6,7 +6,7 @@ use std::sync::{Mutex, PoisonError};
 use broker_runtime::metrics::Histogram;
 use serde::{Deserialize, Serialize};
 
-/// Covers 15 minutes.
+/// The number of retained points, which covers 15 minutes.
 const POINTS_MAX: usize = 180;
 
 /// The recent data points of one broker.

@@ -7,8 +7,7 @@ use std::time::Duration;
 use broker_runtime::metrics::{Histogram, Samples};
 use protocol::ApiKey;
 
-/// Kafka's API keys are below this, and this broker's extensions have higher ones. Requests with unknown keys
-/// are rejected earlier.
+/// The exclusive upper bound of Kafka's API keys. This broker's extensions have higher keys.
 const KAFKA_API_KEYS_MAX: usize = 128;
 
 /// One shard's requests by type.

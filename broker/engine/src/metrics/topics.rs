@@ -9,7 +9,8 @@ use coord::metadata::MetadataImage;
 use storage::TopicIdPartition;
 use uuid::Uuid;
 
-/// Further topics are not counted until a scrape has pruned deleted ones.
+/// The maximum number of topics with counters on a shard. Further topics are not counted until a scrape has
+/// pruned deleted ones.
 const TRACKED_TOPICS_MAX: usize = 20_000;
 
 /// A shard's traffic counters by topic id.

@@ -19,14 +19,16 @@ pub struct ExtraDir {
     pub was_opened: bool,
 }
 
-/// The directories do not change while the broker runs. Online ones have the positions of [`LogDirs`].
+/// The broker's data directories, which do not change while it runs. Online directories are indexed by their
+/// position in [`LogDirs`].
 #[derive(Debug)]
 pub struct DataDirs {
     /// The directories as listed in the broker's registration.
     pub ids: LogDirs,
     /// The paths of the offline directories.
     pub offline: Vec<PathBuf>,
-    /// The primary directory was restored alone, so the others can have partitions that its metadata lacks.
+    /// Whether only the primary directory was restored from a backup, so that other directories may have
+    /// partitions that its metadata lacks.
     pub is_primary_outdated: bool,
     primary: PathBuf,
     extras: Vec<ExtraDir>,

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use broker_config::{ConfigError, HostPort};
 
-/// Each message is written for the operator: it names the failure, the affected resource and the remedy.
+/// A fatal broker error. Each message is written for the operator.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// The configuration is invalid.
@@ -17,7 +17,7 @@ pub enum Error {
     /// An address cannot be bound.
     #[error("cannot listen on {address} ({setting}): {source}{}", hint_for_listen(.source))]
     Listen {
-        /// `listen` or `admin`.
+        /// The name of the setting, such as `listen` or `admin`.
         setting: &'static str,
         /// The address as configured.
         address: HostPort,

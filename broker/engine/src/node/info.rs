@@ -19,7 +19,7 @@ use super::{Budgets, DataDirs};
 use crate::metrics::history::History;
 use crate::rejections::Rejections;
 
-/// A smaller cache could not hold the data that is waiting to be flushed.
+/// The minimum size of a shard's tail cache, which must hold the data that is waiting to be flushed.
 pub const SHARD_CACHE_BYTES_MIN: u64 = 16 << 20;
 /// A fifth of a shard's memory, up to this limit, is reserved for process and allocator overhead.
 const OVERHEAD_BYTES_MAX: u64 = 48 << 20;
@@ -53,8 +53,8 @@ pub struct BrokerInfo {
     pub cores_are_pinned: bool,
     /// Memory of one shard.
     pub shard_memory_bytes: u64,
-    /// `journal_file_bytes` before it was scaled to the volume. It limits batches, so that all nodes accept
-    /// the same ones.
+    /// `journal_file_bytes` before it was scaled to the volume. It determines the batch size limit, which
+    /// must not depend on a node's disk.
     pub unscaled_journal_file_bytes: u64,
     /// The maximum number of segment files that one shard keeps open.
     pub shard_open_segments: usize,
@@ -86,7 +86,7 @@ pub struct BrokerInfo {
     pub history: Arc<History>,
     /// When the process started.
     pub started: Instant,
-    /// The progress signals that the liveness guard monitors, by shard.
+    /// The signals that the shard watchdog monitors, by shard.
     pub pulses: Vec<Arc<Pulse>>,
 }
 

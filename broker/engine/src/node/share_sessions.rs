@@ -36,8 +36,8 @@ impl Holder {
         self.fetches.fetch_add(1, Ordering::Relaxed)
     }
 
-    /// Changes when its session gains a partition. The member may have left the group before that, which
-    /// allows a reset.
+    /// A counter that changes whenever the session gains a partition. The member may have left the group in
+    /// between, so the group's offsets may have been reset.
     pub(crate) fn assignment_version(&self) -> usize {
         self.assignments.load(Ordering::Relaxed)
     }
@@ -111,7 +111,8 @@ impl ShareSessions {
         self.table().entries.len()
     }
 
-    /// Opens a session, or replaces the member's. The receiver completes when it is closed or replaced.
+    /// Opens a session, replacing any existing session of the member. The receiver completes when the new
+    /// session is closed or replaced.
     pub fn open(
         &self,
         key: &SessionKey,
@@ -147,7 +148,7 @@ impl ShareSessions {
         Ok((session, ended))
     }
 
-    /// Checks a request's epoch and updates the partitions. After [`CLOSE`], the caller releases the
+    /// Checks a request's epoch and updates the partitions. After [`FINAL_EPOCH`], the caller releases the
     /// session's records.
     pub fn advance(
         &self,

@@ -1,4 +1,4 @@
-//! Tiered storage on one shard: the shell around `storage::remote` and `coord::remote`.
+//! Tiered storage on one shard: the I/O and tasks that drive `storage::remote` and `coord::remote`.
 //!
 //! - `host`: the interface to the shard; `state`: settings, state and metrics;
 //! - `tasks`: starts due work, once per tick;
@@ -7,9 +7,10 @@
 //!   chunks;
 //! - `eviction`: deletes local segments whose chunks are verified; `follower`, `reassigned`: the same on
 //!   followers and removed replicas;
-//! - `object_writer`: multipart uploads;
+//! - `object_writer`: multipart uploads; `pacer`: pauses between writes;
 //! - `recovery`: rebuilds a manifest that is lost or outdated;
-//! - `scrub`: finds damaged chunks; [`repair`]: replaces them; `copy`: part of a chunk as a new one;
+//! - `scrub`: finds damaged chunks; [`repair`]: replaces them; `rescue`: repairs them from a log that is
+//!   about to be discarded; `copy`: uploads part of a chunk as a new object;
 //! - [`backup`]: restore points, restores and clones;
 //! - `collector`: deletes garbage, on the catalog's leader; [`quarantine`]: objects that no manifest lists;
 //! - `probe`: checks that the bucket works, that all brokers have the same one, and that the cluster is its

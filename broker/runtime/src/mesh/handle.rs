@@ -26,8 +26,8 @@ impl<S> MeshBuilder<S> {
     }
 }
 
-/// Sends the output, and then marks the work as finished for the liveness guard. A closure in `call` would be
-/// compiled once per call site.
+/// Returns a callback that sends the output, and then marks the work as finished for the shard watchdog. A
+/// closure in `call` would be compiled once per call site.
 fn send_to<R, W>(caller: oneshot::Sender<R>, work: W) -> impl FnOnce(R) {
     move |output| {
         // The caller may have dropped the call.
@@ -55,7 +55,7 @@ impl<S: HasMesh> MeshHandle<S> {
         self.inboxes[target.0].push_to(
             queue,
             Box::new(move |state: &Rc<S>| {
-                // The liveness guard counts the call as work until the response is sent.
+                // The shard watchdog counts the call as work until the response is sent.
                 let work = state.mesh().pulse().begin_work();
                 run_eagerly(boxed(f, state), send_to(sender, work));
             }),

@@ -3,7 +3,8 @@
 
 const SUB_BUCKET_BITS: u32 = 4;
 const SUB_BUCKETS: usize = 1 << SUB_BUCKET_BITS;
-/// Values of 2^40 (twelve days in microseconds) and above fall into the last bucket.
+/// The number of powers of two above the linear range. Values of 2^40 (twelve days in microseconds) and above
+/// fall into the last bucket.
 const MAGNITUDES: usize = 40 - SUB_BUCKET_BITS as usize;
 const BUCKETS: usize = (MAGNITUDES + 1) * SUB_BUCKETS;
 

@@ -8,12 +8,13 @@ use ahash::AHashMap;
 
 /// Events per `epoll_wait` call.
 const EVENTS: usize = 256;
-/// Reported whether or not they were requested.
+/// The events that epoll reports whether or not they were requested.
 const ERROR_EVENTS: u32 = (libc::EPOLLERR | libc::EPOLLHUP) as u32;
 
 pub(super) struct Epoll {
     descriptor: OwnedFd,
-    /// Entries are reused by the next socket with the same descriptor, so that a wait does not allocate.
+    /// The registrations by descriptor. An entry is reused by the next socket with the same descriptor, so
+    /// that a wait does not allocate.
     interests: AHashMap<RawFd, Interest>,
 }
 
@@ -21,8 +22,8 @@ pub(super) struct Epoll {
 struct Interest {
     /// The slot of each waiting operation, and its events.
     waiters: Vec<(usize, u32)>,
-    /// A registration outlives its descriptor while a duplicate is open. This keeps its event from reaching
-    /// the next socket with that number.
+    /// Identifies the current registration. An old registration outlives its descriptor while a duplicate is
+    /// open, and its event must not reach the next socket with that number.
     generation: u32,
 }
 

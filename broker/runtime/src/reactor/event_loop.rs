@@ -64,7 +64,7 @@ struct RemoteQueue {
 /// Returns this thread's event loop. Panics outside an executor thread.
 #[inline]
 pub(crate) fn current() -> Rc<EventLoop> {
-    CURRENT.with_borrow(Clone::clone).expect("this is the thread of an executor")
+    CURRENT.with_borrow(Clone::clone).expect("must be called on an executor thread")
 }
 
 /// Awaits an operation of glommio's rings or blocking thread. Without this wrapper, such a future makes

@@ -1,5 +1,5 @@
-//! A shard's own io_uring, for sockets and file I/O. All operations of an event loop iteration are submitted
-//! by one system call, which also waits.
+//! A shard's own io_uring, for sockets and file I/O. The operations of an event loop iteration are normally
+//! submitted by one system call, which also waits.
 //!
 //! An operation occupies a slot until the kernel has completed it and its owner has dropped it. The slot
 //! keeps the file and buffer alive for the kernel.

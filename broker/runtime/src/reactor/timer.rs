@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use super::event_loop::{self, EventLoop};
 
-/// Caps durations, which could otherwise overflow an [`Instant`]. No process runs this long.
+/// The maximum timer duration, which keeps an [`Instant`] from overflowing. No process runs this long.
 const NEVER: Duration = Duration::from_secs(100 * 365 * 24 * 3_600);
 
 /// A timer's deadline and unique id.

@@ -73,7 +73,7 @@ impl Call {
     }
 
     /// Records usage against a quota, and pauses the connection if the quota is exceeded. Returns the
-    /// throttle time in milliseconds: the longer of this quota's and that of `request_percentage`.
+    /// request's longest throttle time so far, in milliseconds, including any from `request_percentage`.
     pub fn charge(&self, key: QuotaKey, amount: f64) -> i32 {
         if !self.has_quotas() {
             return 0;
@@ -150,8 +150,8 @@ impl Call {
         name: TopicName<'_>,
     ) -> Result<&'i TopicImage, ErrorCode> {
         let topic = self.find_topic(image, Operation::Read, name)?;
-        // Their records hold every znode or schema, whatever its ACLs, and the secret behind session
-        // passwords.
+        // These topics would expose every znode or schema regardless of its ACLs, and the secret from which
+        // session passwords are derived.
         if matches!(&*topic.name, coord::names::ZNODES_TOPIC | coord::names::SCHEMAS_TOPIC) {
             return Err(ErrorCode::TOPIC_AUTHORIZATION_FAILED);
         }

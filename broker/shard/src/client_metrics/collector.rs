@@ -107,7 +107,7 @@ impl Collector {
     pub async fn report(&self, id: String) -> Option<Vec<u8>> {
         let report = move |store: &mut Store| {
             let id = Some(id.as_str()).filter(|id| !id.is_empty());
-            serde_json::to_vec(&store.report(id, clock::monotonic_ms())).expect("strings and numbers")
+            serde_json::to_vec(&store.report(id, clock::monotonic_ms())).expect("a report is serializable")
         };
         self.with_store(report).await
     }

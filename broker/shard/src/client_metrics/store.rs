@@ -18,7 +18,7 @@ use super::series::{INSTANCE_LABELS, SeriesKey, format_labels};
 
 const LOGGER: &str = "broker::client_metrics";
 
-/// Further points of one push are dropped.
+/// The maximum number of points per push. Further points are dropped.
 const POINTS_MAX: u64 = 5_000;
 /// The estimated memory of an instance and of a series, excluding their text.
 const INSTANCE_OVERHEAD_BYTES: usize = 1024;

@@ -111,7 +111,7 @@ impl ControllerHost for Shard {
 
     async fn wait_for_inbound_peer(&self) -> Option<coord::types::BrokerId> {
         let info = self.broker.cluster.as_ref()?;
-        // A peer's dial from before this host was reachable may have to fail first.
+        // Allow time for a retry: a peer may have started its dial before this host was reachable.
         broker_runtime::sleep(2 * broker_transport::cluster::BACKOFF_MAX).await;
         info.first_dialer.get().copied()
     }

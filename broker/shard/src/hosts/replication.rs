@@ -31,7 +31,8 @@ use crate::shard::{Shard, lost_leaders};
 
 const LOGGER: &str = "broker::shard::replication";
 
-/// Shared by all shards, because successive links from one leader may arrive on different shards.
+/// The id of the next inbound link. Shared by all shards, because successive links from one leader may arrive
+/// on different shards.
 static NEXT_LINK_ID: AtomicU64 = AtomicU64::new(0);
 
 impl Host for Shard {
@@ -150,8 +151,8 @@ impl LinkedHost for Shard {
         for append in appends {
             match self.known_owner_of(&append.id) {
                 Some(owner) => with_owners.push((owner, (append, true))),
-                // The metadata has not arrived yet. The leader sends this only once, so broadcast it to reach
-                // the future owner.
+                // The metadata has not arrived yet. The leader sends the append only once, so broadcast it to
+                // reach the future owner.
                 None => with_owners
                     .extend((0..self.shard_count()).map(|shard| (ShardId(shard), (append.clone(), false)))),
             }
@@ -160,8 +161,8 @@ impl LinkedHost for Shard {
             self.mesh.call(owner, move |shard: &Rc<Shard>| {
                 let owned = appends.into_iter().filter_map(|(append, is_addressed)| {
                     let is_owned = shard.owner_of(&append.id) == shard.id;
-                    // The replica is moving between directories, and only one of the two shards has seen
-                    // that. The leader retries over a new link.
+                    // The replica is moving between directories, and only one of the two shards has applied
+                    // the change. The leader retries over a new link.
                     if is_addressed && !is_owned {
                         shard.close_link(route);
                     }

@@ -1,5 +1,5 @@
-//! Tracks which shards a connection's requests need, and decides when to move the connection. A pure core:
-//! time is an argument.
+//! Tracks which shards a connection's requests need, and decides when to move the connection. The caller
+//! supplies the time.
 //!
 //! It counts calls to shards, because each cross-shard call costs two wakeups regardless of its size. A
 //! connection moves when at least three quarters of its calls went to the same other shard in two consecutive
@@ -15,7 +15,7 @@ use broker_runtime::placement::ShardId;
 const WINDOW_CALLS: u32 = 64;
 /// The minimum time between a connection's first and second move.
 const COOLDOWN_MS: u64 = 10_000;
-/// The cooldown doubles with each further move, up to this many times.
+/// The maximum number of times that the cooldown doubles, once per move.
 const COOLDOWN_DOUBLINGS_MAX: u32 = 8;
 
 /// The traffic of one connection by shard.

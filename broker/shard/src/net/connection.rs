@@ -55,9 +55,9 @@ const LOGGER: &str = "broker::net::connection";
 pub(super) const REQUEST_OVERHEAD_BYTES: usize = 2048;
 /// The number of receive and send rounds before the task yields.
 const ROUNDS_MAX: usize = 16;
-/// The task also yields after transferring this many bytes, if the shard has other work in flight. A socket
-/// may accept megabytes, and copying this much takes 0.1 ms. Without other work it does not yield, which
-/// would make cache reads a quarter slower.
+/// The number of bytes transferred before the task yields, if the shard has other work in flight. A socket
+/// may accept megabytes, and copying this much takes 0.1 ms. Without other work the limit does not apply,
+/// because yielding would make cache reads a quarter slower.
 const YIELD_BYTES: usize = 256 * 1024;
 
 /// The result of handling a request.
@@ -101,7 +101,8 @@ pub struct Connection {
     pub software: OnceCell<ClientSoftware>,
     /// The id of the fetch session last returned to the client, or 0.
     pub fetch_session: Cell<i32>,
-    /// Dropped when the connection closes, even after a move to another shard.
+    /// The sender behind `closed`. It moves between shards with the connection, and is dropped when the
+    /// connection closes.
     alive: OnceCell<tokio::sync::watch::Sender<()>>,
     conversion_lock: OnceCell<Arc<Mutex<()>>>,
     pub(super) affinity: RefCell<Affinity>,
@@ -112,8 +113,8 @@ pub struct Connection {
     paused_until_ms: Cell<u64>,
     /// The time spent polling this connection. `None` until `take_busy_time` enables the measurement.
     busy_time: Cell<Option<Duration>>,
-    /// Until this is set, the client may send only small requests, one at a time. Always set on listeners
-    /// without SASL.
+    /// Whether the client has authenticated. Until then, it may send only small requests, one at a time.
+    /// Always true on listeners without SASL.
     is_authenticated: Cell<bool>,
     started_at: Instant,
     close_request: RefCell<Option<CloseReason>>,
@@ -122,8 +123,8 @@ pub struct Connection {
 }
 
 impl Connection {
-    /// Whether the client has the address that it connected to, or the source address that this host uses for
-    /// it.
+    /// Whether the client is local: its IP address is either the server address of the connection, or this
+    /// host's source address for reaching that server address.
     pub fn is_from_this_host(&self) -> bool {
         let peer = self.peer.ip().to_canonical();
         peer == self.local.ip().to_canonical()

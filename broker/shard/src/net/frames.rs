@@ -28,7 +28,7 @@ use super::shared_buffers::SharedBuffer;
 pub(crate) const FRAME_BYTES_MIN: usize = 8;
 /// The memory charged per frame in addition to its length.
 const FRAME_OVERHEAD_BYTES: usize = 256;
-/// A frame larger than this is charged in steps.
+/// The initial charge for a large partial frame. The charge doubles as data arrives.
 const CHARGE_STEP_BYTES: usize = 256 * 1024;
 
 /// The inclusive range of valid frame lengths.
@@ -41,7 +41,8 @@ pub(crate) struct FrameLengths {
 /// The reason why a frame cannot be read.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum FramingError {
-    /// The length is negative, too small for a request, or above `socket.request.max.bytes`.
+    /// The length is negative, too small for a request, or above `socket.request.max.bytes`
+    /// (`sasl.server.max.receive.size` before authentication).
     InvalidLength {
         /// The four bytes as received.
         bytes: [u8; 4],
@@ -177,7 +178,7 @@ impl FrameReader {
 
     /// Saves the rest of `input` for later.
     pub(crate) fn save_carry(&mut self, input: &mut Input<'_>) {
-        assert!(self.carry.is_empty(), "kept input is taken before more is kept");
+        assert!(self.carry.is_empty(), "the carry must be taken before more is saved");
         self.carry = input.take(input.bytes.len()).to_vec();
         self.copied_bytes += self.carry.len() as u64;
     }
@@ -196,7 +197,7 @@ impl FrameReader {
     /// may be received. `None` if there is no partial frame or its charge is used up.
     pub(crate) fn partial_buffer(&mut self) -> Option<(&mut Vec<u8>, usize)> {
         let partial = self.partial.as_deref_mut()?;
-        assert!(self.carry.is_empty(), "kept input comes first");
+        assert!(self.carry.is_empty(), "the carry must be parsed first");
         let available = partial.charged - partial.buffer.len();
         (available > 0).then_some((&mut partial.buffer, available))
     }
@@ -239,7 +240,7 @@ impl FrameReader {
         if complete.frames > 0 {
             self.copied_bytes += complete.bytes as u64;
             self.complete = charged(input.take(complete.bytes).to_vec(), permit);
-            return Ok(Step::Frame(self.next_complete().expect("there is one")));
+            return Ok(Step::Frame(self.next_complete().expect("a complete frame is buffered")));
         }
         let mut buffer = Vec::new();
         buffer.try_reserve_exact(length).map_err(|_| FramingError::OutOfMemory { length })?;
@@ -317,7 +318,7 @@ fn valid_length(prefix: [u8; LENGTH_BYTES], lengths: FrameLengths) -> Option<usi
     (lengths.min..=lengths.max).contains(&length).then_some(length)
 }
 
-/// The charge doubles, so that even the largest frame needs few steps.
+/// Returns the frame's next total charge. It doubles, so that even the largest frame needs few steps.
 fn next_charge(partial: &PartialFrame) -> usize {
     partial.length.min(partial.charged * 2)
 }
@@ -361,7 +362,7 @@ mod tests {
         let wire: Vec<u8> = bodies.iter().flat_map(|body| frame(body)).collect();
         for chunk_bytes in [1, 3, 7, 1000, 65_536, wire.len()] {
             let budget = Budget::new(1 << 30);
-            assert_eq!(split(&wire, chunk_bytes, &budget).expect("valid"), bodies, "pieces of {chunk_bytes}");
+            assert_eq!(split(&wire, chunk_bytes, &budget).expect("valid"), bodies, "chunks of {chunk_bytes}");
             assert_eq!(budget.used_bytes(), 0, "all slices are dropped");
         }
     }
@@ -373,13 +374,13 @@ mod tests {
         let wire = [frame(&[1; 8]), frame(&[2; 20]), frame(&[3; 4])].concat();
         let mut input = Input::new(&wire);
         let mut step = || reader.step(&mut input, UP_TO_1_MIB, &budget);
-        let (Ok(Step::Frame(first)), Ok(Step::Frame(second))) = (step(), step()) else { panic!("whole") };
+        let (Ok(Step::Frame(first)), Ok(Step::Frame(second))) = (step(), step()) else { panic!("expected two frames") };
         assert_eq!((&first[..], &second[..]), (&[1; 8][..], &[2; 20][..]));
         assert!(matches!(step(), Err(FramingError::InvalidLength { bytes: [0, 0, 0, 4], .. })));
         let both = (2 * LENGTH_BYTES + 8 + 20 + 2 * FRAME_OVERHEAD_BYTES) as u64;
         assert_eq!(budget.used_bytes(), both);
         drop(first);
-        assert_eq!(budget.used_bytes(), both, "they share their memory");
+        assert_eq!(budget.used_bytes(), both, "the frames share one allocation");
         drop(second);
         assert_eq!(budget.used_bytes(), 0, "the reader holds no charge");
     }
@@ -450,11 +451,11 @@ mod tests {
             panic!("must wait")
         };
         assert!(permit.as_mut().now_or_never().is_none());
-        assert_eq!(input.bytes.len(), wire.len(), "nothing is used up while it waits");
+        assert_eq!(input.bytes.len(), wire.len(), "no input is consumed while waiting");
         drop(held);
         reader.grant(permit.now_or_never().expect("free again"));
         let Ok(Step::Frame(body)) = reader.step(&mut input, UP_TO_1_MIB, &budget) else {
-            panic!("must be whole")
+            panic!("expected a complete frame")
         };
         assert_eq!(body, &[7; 100][..]);
     }

@@ -14,7 +14,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 pub(crate) const RECEIVE_BUFFER_BYTES: usize = 64 * 1024;
-/// The maximum number of lent buffers. These and the buffer in use are not charged to the memory budget.
+/// The maximum number of lent buffers per pool. Pooled buffers are not charged to the memory budget.
 const LENT_MAX: usize = 4;
 
 /// A reference-counted buffer from a pool.
@@ -102,7 +102,7 @@ mod tests {
         buffers.put_back(second);
         std::thread::spawn(move || drop(lent)).join().expect("joined");
         let all: Vec<_> = (0..2).map(|_| buffers.take()).collect();
-        assert!(all.iter().any(|buffer| address(buffer) == first_address), "it is free again");
+        assert!(all.iter().any(|buffer| address(buffer) == first_address), "the first buffer is free again");
     }
 
     #[test]

@@ -52,7 +52,7 @@ pub struct ConnectionLimits {
     pub in_flight_max: usize,
     /// The size of unsent responses above which a connection is not read.
     pub queued_response_bytes: usize,
-    /// `connections.max.idle_timeout.ms`
+    /// `connections.max.idle.ms`
     pub idle_timeout: Duration,
     /// The maximum record lock duration of a share group.
     pub share_lock_max: Duration,
@@ -152,7 +152,7 @@ pub struct Net {
     connections_max: Cell<usize>,
     connections: RefCell<AHashMap<u64, Rc<Connection>>>,
     broker_connections: Arc<AtomicUsize>,
-    /// Set before the first connection, if there are such limits.
+    /// The per-address connection limits, if any are configured. Set before the first connection.
     pub per_ip: std::cell::OnceCell<Arc<PerIpLimits>>,
     next_id: Cell<u64>,
     started: Instant,

@@ -57,7 +57,7 @@ const DEFERRED_SHARD_CALL: i16 = 0;
 const ECHO_AND_CLOSE: i16 = 9;
 /// The shard count of multi-shard servers.
 const SHARDS: usize = 2;
-/// No test depends on this; it turns a hang into a failure.
+/// The timeout that turns a hang into a failure. No passing test reaches it.
 const TEST_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// One shard of a [`TestServer`].
@@ -126,8 +126,8 @@ impl TestServer {
             let (ready_tx, mut listen_rx) = (ready_tx.clone(), listen_rx.clone());
             let executor = spawn_executor(Default::default(), move || async move {
                 broker_runtime::spawn(pulse.clone().run());
-                // As in the broker, the liveness guard wakes the shard if it misses a wakeup for its work or
-                // for the shutdown.
+                // As in the broker, the watchdog wakes the shard if it misses a wakeup for its work or for
+                // the shutdown.
                 let _running = pulse.begin_work();
                 let mesh = seed.build();
                 let shard = Rc::new(TestShard { mesh, net: OnceCell::new(), held: RefCell::default() });
@@ -142,12 +142,12 @@ impl TestServer {
                     services(&shard, moves),
                 );
                 assert!(shard.net.set(net.clone()).is_ok());
-                ready_tx.send(()).expect("the test waits");
+                ready_tx.send(()).expect("the receiver is alive");
                 listen_rx.wait_for(|now| *now).await.expect("the test is running");
                 let acceptor = listen(net.clone(), socket, 1024, ListenerId::default()).expect("listening");
                 broker_runtime::spawn(net.clone().sweep());
                 broker_runtime::spawn(publish_zero_copy_sends(net.clone(), zero_copy_sends));
-                ready_tx.send(()).expect("the test waits");
+                ready_tx.send(()).expect("the receiver is alive");
                 let _ = stopped.await;
                 acceptor.stop();
                 net.drain(Duration::from_millis(200)).await;
@@ -245,7 +245,7 @@ fn handle(
         }
         ECHO_AND_CLOSE => ready(match echo(frame) {
             DispatchOutcome::Respond(segments) => {
-                DispatchOutcome::RespondAndClose(segments, "asked to".into())
+                DispatchOutcome::RespondAndClose(segments, "requested".into())
             }
             other => other,
         }),
@@ -265,7 +265,7 @@ fn handle(
             }
             .boxed_local()
         }
-        _ => ready(DispatchOutcome::Close("asked to".into())),
+        _ => ready(DispatchOutcome::Close("requested".into())),
     }
 }
 
@@ -485,10 +485,10 @@ fn an_idle_connection_is_closed_unless_it_awaits_a_response() {
     let server = TestServer::start(64 << 20, |limits| limits.idle_timeout = Duration::from_secs(2));
     let mut idle = server.connect();
     let mut waiting = server.connect();
-    waiting.write_all(&request(HELD, b"patience")).expect("sent");
+    waiting.write_all(&request(HELD, b"deferred")).expect("sent");
     assert!(is_closed_by_server(&mut idle));
     waiting.write_all(&request(RELEASE, b"")).expect("sent");
-    assert_eq!(read_response(&mut waiting).1, b"patience");
+    assert_eq!(read_response(&mut waiting).1, b"deferred");
     server.stop();
 }
 

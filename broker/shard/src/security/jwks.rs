@@ -23,13 +23,13 @@ use ureq::tls::{Certificate, RootCerts, TlsConfig};
 
 const LOGGER: &str = "broker::security::jwks";
 
-/// Providers have about ten keys of less than 2 KiB each.
+/// The maximum size of a fetched key set. Providers have about ten keys of less than 2 KiB each.
 const RESPONSE_BYTES_MAX: u64 = 1 << 20;
-/// Covers the whole fetch, from the DNS lookup to the last byte.
+/// The timeout of a whole fetch, from the DNS lookup to the last byte.
 const FETCH_TIMEOUT: Duration = Duration::from_secs(10);
 const REDIRECTS_MAX: u32 = 3;
-/// A token with an unknown key triggers an early refresh, but at most this often, because any client can
-/// forge such tokens.
+/// The minimum interval between refreshes that tokens with unknown keys trigger, because any client can forge
+/// such tokens.
 const EARLY_REFRESH_INTERVAL_MIN: Duration = Duration::from_secs(30);
 
 /// The location of the key set.

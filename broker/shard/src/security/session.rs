@@ -7,9 +7,9 @@
 //! string    := length u16 | UTF-8
 //! ```
 //!
-//! For a principal with aliases, the principal string is the last alias, the spelling that earlier releases
-//! use, and all its names follow the listener's as `NUL length ":" name`. Those releases only log the
-//! listener of such a request.
+//! For a principal with aliases, the principal string is the last alias, which is the spelling that earlier
+//! releases use. Each of the principal's names is then appended to the listener string as
+//! `NUL length ":" name`. Earlier releases use the listener string only for logging.
 //!
 //! Handlers ignore trailing bytes, so nodes of earlier releases accept such requests too. A client gains
 //! nothing by forging a trailer: its broker appends the real one, and only the last one counts.
@@ -38,7 +38,7 @@ pub struct Session {
 
 const MAGIC: &[u8; 4] = b"SESS";
 const TOKENS: &str = "tokens";
-/// Length and magic.
+/// The size of the trailer's length and magic fields.
 const FOOTER_BYTES: usize = 8;
 
 impl Session {

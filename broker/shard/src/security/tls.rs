@@ -149,8 +149,8 @@ fn crls(file: &Path) -> Result<Vec<CertificateRevocationListDer<'static>>, Strin
     }
 }
 
-/// A warning if every user of the machine can read the listener's key. Container engines mount secrets that
-/// way.
+/// Returns a warning if the listener's private key is world-readable. It is not an error, because container
+/// engines mount secrets that way.
 pub fn exposed_key_warning(config: &Config, listener: &Listener) -> Option<String> {
     use std::os::unix::fs::PermissionsExt;
     let listener_config = config.for_listener(&listener.name).ok().filter(|listener_config| {

@@ -1,4 +1,4 @@
-//! What the record path needs from the control plane, which is in the crate above.
+//! The record path's interface to the control plane, which `broker_server` implements.
 
 use std::rc::Rc;
 
@@ -17,7 +17,7 @@ use super::Shard;
 
 /// Requests to the controller, and commands of ZooKeeper clients.
 pub trait ControlPlane {
-    /// Asks the active controller to change an ISR.
+    /// Proposes an ISR change to the active controller.
     fn propose_isr(&self, shard: &Rc<Shard>, id: TopicIdPartition, proposal: AlterPartition);
 
     /// An unused producer id.

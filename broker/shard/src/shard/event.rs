@@ -15,7 +15,7 @@ pub enum Event {
     DiskFailed(usize, String),
 }
 
-/// All shards enter a phase together, after the last one has completed the previous phase.
+/// A lifecycle phase. All shards enter it together, once every shard has completed the previous phase.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Phase {
     /// Opens and recovers the logs.

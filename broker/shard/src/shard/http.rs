@@ -48,7 +48,7 @@ pub enum RegistryJob {
 
 pub type RegistryJobs = mpsc::UnboundedReceiver<RegistryJob>;
 
-/// Shared by all shards and HTTP threads.
+/// The interface between the shards and the HTTP threads, which all of them share.
 pub struct HttpLink {
     /// The limits that the registry and the proxy share with the Kafka listeners.
     pub per_ip: std::sync::OnceLock<Arc<crate::net::per_ip::PerIpLimits>>,

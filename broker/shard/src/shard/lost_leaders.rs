@@ -17,10 +17,11 @@ use super::Shard;
 
 /// The interval between probes, and the timeout of each.
 const PROBE_INTERVAL: Duration = Duration::from_millis(100);
-/// A leader that is not fenced within this time may be unreachable only from this broker.
+/// The maximum time that a leader is treated as lost. If it has not been fenced by then, it may be
+/// unreachable only from this broker.
 const SUSPICION_MAX: Duration = Duration::from_secs(2);
 
-/// One shard's list of suspected leaders. A broker appears once for each running probe.
+/// One shard's list of lost leaders. A broker appears once for each running probe.
 #[derive(Debug, Default)]
 pub(crate) struct LostLeaders(RefCell<Vec<BrokerId>>);
 
@@ -40,7 +41,7 @@ impl LostLeaders {
 }
 
 /// Called when `leader` has closed a replication link. All shards treat it as lost while it refuses
-/// connections, for at most `SUSPICION_MAX`.
+/// connections, for at most `LOST_DURATION_MAX`.
 pub(crate) async fn probe(shard: &Rc<Shard>, leader: BrokerId) {
     let should_probe = || !shard.is_closing.get() && shard.image().is_active(leader);
     if !should_probe() || shard.replication.lost_leaders.contains(leader) {
@@ -57,7 +58,8 @@ pub(crate) async fn probe(shard: &Rc<Shard>, leader: BrokerId) {
     broadcast(shard, leader, false);
 }
 
-/// An exiting process resets connections before it refuses them. A timeout is inconclusive.
+/// Whether the node refuses or resets connections; an exiting process resets them first. A timeout is
+/// inconclusive.
 async fn has_exited(shard: &Rc<Shard>, node: BrokerId) -> bool {
     use std::io::ErrorKind::{BrokenPipe, ConnectionRefused, ConnectionReset, UnexpectedEof};
     match runtime::timeout(PROBE_INTERVAL, shard.fetch_peer_info(node)).await {

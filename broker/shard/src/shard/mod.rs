@@ -1,4 +1,4 @@
-//! The state of one shard. It is not shared with other shards.
+//! The state of one shard, and its handles to state that all shards share.
 //!
 //! - `state`: [`Shard`] itself; `lost_leaders`, `quotas`, `relays`, `replication`: parts of it;
 //! - `control`: its calls to the control plane;

@@ -41,7 +41,7 @@ pub const USER_REQUEST: u8 = 4;
 
 pub const STATUS_OK: u8 = 0;
 
-/// Larger responses are rejected: a record batch of that size is too large to display.
+/// The maximum size of a response. A larger record batch would be too large to display.
 pub const RESPONSE_BYTES_MAX: usize = 64 << 20;
 
 /// Forwards a Kafka request to `node` and returns its response.

@@ -14,12 +14,12 @@ pub(crate) type QuotaId = (QuotaEntity, QuotaKey);
 
 #[derive(Debug, Default)]
 pub struct ClientQuotas {
-    /// Usage by entity: the broker-wide total on the entity's home shard, and that of local connections on
-    /// other shards.
+    /// Usage by entity: the broker-wide total on the entity's owner shard, and only local usage on other
+    /// shards.
     pub(crate) rates: RefCell<RecentMap<QuotaId, Rate>>,
-    /// The end of each entity's throttling, as reported by its home shard, in monotonic ms.
+    /// The end of each entity's throttling, as reported by its owner shard, in monotonic ms.
     pub(crate) throttled_until_ms: RefCell<RecentMap<QuotaId, i64>>,
-    /// The budgets of `controller_mutation_rate`; on the controller's shard only.
+    /// The token buckets of `controller_mutation_rate`. Used only on the controller's shard.
     pub(crate) mutations: RefCell<RecentMap<QuotaEntity, TokenBucket>>,
     /// Connection creation rates by client address.
     pub(crate) connections: RefCell<RecentMap<IpAddr, Rate>>,

@@ -50,7 +50,7 @@ pub struct Shard {
     pub client_metrics: Arc<Collector>,
     /// The interface to the HTTP layer; shared by all shards.
     pub http: Arc<super::http::HttpLink>,
-    /// The registry's writers, and schema validation.
+    /// The schema log's writer, and the state of schema validation.
     pub schemas: super::http::ShardSchemas,
     /// The metrics that clients are requested to push.
     pub metrics_subscriptions: RefCell<Subscriptions>,
@@ -59,7 +59,7 @@ pub struct Shard {
     /// Memory for requests in flight.
     pub budget: Budget,
     pub metrics: ShardMetrics,
-    /// The progress signal that the liveness guard monitors.
+    /// Monitored by the shard watchdog.
     pub pulse: Arc<Pulse>,
     /// Idle-priority threads, shared by all shards.
     pub background: Background,

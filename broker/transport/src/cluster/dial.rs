@@ -23,7 +23,7 @@ use crate::net::{resolver, socket};
 const LOGGER: &str = "broker::cluster::dial";
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
-/// Applies separately to the TLS handshake and to the exchange of proofs.
+/// The timeout for each of the two phases: the TLS handshake and the exchange of proofs.
 pub(super) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 
 const BACKOFF_MIN: Duration = Duration::from_millis(50);
@@ -133,7 +133,7 @@ impl Cluster {
         let is_auto = info.tls == ClusterTls::Auto;
         if is_auto && socket::local_address(&stream).is_ok_and(|local| local.ip() == target.ip()) {
             match authenticate(HandshakeStream::plain(stream), false).await {
-                // A node on this host that requires encryption closes a link without it.
+                // A node on this host that requires encryption closes a plaintext link.
                 Err(LinkError::Io(_)) => stream = connect_to(target).await?,
                 outcome => return outcome,
             }

@@ -23,9 +23,10 @@ pub(crate) const PAYLOAD_BYTES_MAX: usize = (1 << 30) + (4 << 20);
 
 /// The overhead around a request that a peer without an advertised limit accepts.
 const CONTROL_EXTRA_BYTES: usize = 1 << 10;
-/// The multiple of the maximum request size that such a peer accepts for replication and repair.
+/// The replication and repair frame limit of a peer that advertises none, as a multiple of the maximum
+/// request size.
 const REPLICATION_MULTIPLIER: usize = 2;
-/// The largest quorum message, including metadata snapshots, that such a peer accepts.
+/// The quorum frame limit of a peer that advertises none. It also bounds metadata snapshots.
 const QUORUM_BYTES_MAX: usize = 512 << 20;
 
 /// The maximum payload size at each end of a link, in bytes.

@@ -17,7 +17,7 @@ pub enum Purpose {
     /// Traffic of the dialer's ZooKeeper clients, forwarded to the node that hosts the tree. Version 1 nodes
     /// do not accept these links.
     Znodes,
-    /// Records that a damaged replica requests from another replica. Used since format version 2.
+    /// Records that a damaged replica requests from another replica. Requires format version 2.
     Repair,
 }
 

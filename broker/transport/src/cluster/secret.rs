@@ -5,7 +5,7 @@ use std::path::Path;
 
 use protocol::crypto::{constant_time_eq, hmac_sha256};
 
-/// A shorter secret could be guessed.
+/// The minimum length of a secret. A shorter one could be guessed.
 const SECRET_BYTES_MIN: usize = 16;
 
 pub(crate) const PROOF_BYTES: usize = 32;

@@ -18,7 +18,7 @@ use super::info::ClusterInfo;
 use super::link::Link;
 use super::purpose::Purpose;
 
-/// Dialers do not advertise a frame limit.
+/// The placeholder for a dialer's frame limit, which the handshake does not carry.
 pub(super) const LIMIT_NOT_ADVERTISED: u32 = 0;
 
 /// The callback for an accepted link.

@@ -84,7 +84,7 @@ impl Node {
     }
 }
 
-/// Runs `test` on an executor with a liveness guard.
+/// Runs `test` on an executor with a shard watchdog.
 fn on_executor<F, Fut>(test: F)
 where
     F: FnOnce(Arc<Pulse>) -> Fut + Send + 'static,
@@ -109,7 +109,7 @@ async fn link_pair(pulse: &Arc<Pulse>) -> (Rc<Link>, Rc<Link>) {
 
 async fn link_pair_with_tls(tls: ClusterTls, pulse: &Arc<Pulse>) -> (Rc<Link>, Rc<Link>) {
     let (one, two) = (Node::with_tls(1, 0, SECRET, tls, pulse), Node::with_tls(2, 0, SECRET, tls, pulse));
-    let dialed = one.dial(&two, 2, Purpose::Replication).await.expect("welcome");
+    let dialed = one.dial(&two, 2, Purpose::Replication).await.expect("accepted");
     (dialed, two.accept().await)
 }
 
@@ -136,7 +136,7 @@ fn tls_required_rejects_plaintext_links_and_auto_accepts_both() {
         let required = node(3, ClusterTls::Required);
         assert!(off.dial(&required, 3, Purpose::Replication).await.is_err());
         assert!(required.dial(&off, 1, Purpose::Replication).await.is_err(), "no fallback to plaintext");
-        let dialed = required.dial(&auto, 2, Purpose::Replication).await.expect("welcome");
+        let dialed = required.dial(&auto, 2, Purpose::Replication).await.expect("accepted");
         dialed.send(vec![Bytes::from_static(b"hidden")]).await.expect("sent");
         assert_eq!(auto.accept().await.recv().await.expect("a frame"), &b"hidden"[..]);
         assert!(off.dial(&auto, 2, Purpose::Replication).await.is_ok());
@@ -223,14 +223,14 @@ fn frames_to_an_older_node_respect_its_assumed_limit() {
             HostPort { host: "127.0.0.1".into(), port: listener.local_addr().expect("bound").port() };
         let acceptor = std::thread::spawn(move || legacy_acceptor(listener));
         let node = Node::new(1, SECRET, &pulse);
-        let link = node.cluster.dial(BrokerId(2), &address, Purpose::Replication).await.expect("welcome");
+        let link = node.cluster.dial(BrokerId(2), &address, Purpose::Replication).await.expect("accepted");
         assert!(!link.limits().is_advertised);
         let result = link.send(vec![pattern(2 * REQUEST_BYTES_MAX + 1)]).await;
         assert!(matches!(result, Err(LinkError::TooLarge { .. })), "{result:?}");
         link.send(vec![Bytes::from_static(b"passes")]).await.expect("sent");
         link.close();
         drop(link);
-        assert!(acceptor.join().expect("it has ended").ends_with(b"passes"));
+        assert!(acceptor.join().expect("no panic").ends_with(b"passes"));
     });
 }
 
@@ -246,7 +246,7 @@ fn a_replication_link_moves_to_the_shard_with_the_dialers_shard_id() {
             seen.set(Some(shard));
             second_cluster.adopt(moved);
         });
-        let dialed = one.dial(&two, 2, Purpose::Replication).await.expect("welcome");
+        let dialed = one.dial(&two, 2, Purpose::Replication).await.expect("accepted");
         let accepted = second.accept().await;
         assert_eq!((target_shard.get(), accepted.peer()), (Some(ShardId(1)), BrokerId(1)));
         dialed.send(vec![Bytes::from_static(b"there")]).await.expect("sent");
@@ -256,7 +256,7 @@ fn a_replication_link_moves_to_the_shard_with_the_dialers_shard_id() {
 
         // A link that is accepted on the right shard stays there.
         let matching = Node::on_shard(3, 2, SECRET, &pulse);
-        matching.dial(&two, 2, Purpose::Replication).await.expect("welcome");
+        matching.dial(&two, 2, Purpose::Replication).await.expect("accepted");
         assert_eq!(two.accept().await.peer(), BrokerId(3));
     });
 }
@@ -285,7 +285,7 @@ fn recv_is_cancel_safe() {
 fn a_wrong_secret_on_either_side_fails_authentication() {
     on_executor(|pulse| async move {
         let (honest, impostor) =
-            (Node::new(1, SECRET, &pulse), Node::new(2, b"the secret of somebody else", &pulse));
+            (Node::new(1, SECRET, &pulse), Node::new(2, b"a different cluster's secret", &pulse));
         for (from, to, id) in [(&impostor, &honest, 1), (&honest, &impostor, 2)] {
             let result = from.dial(to, id, Purpose::Replication).await;
             assert!(matches!(result, Err(LinkError::AuthenticationFailed)), "{:?}", result.err());
@@ -317,11 +317,11 @@ fn closing_a_link_fails_the_peers_receive_and_allows_a_new_link() {
     on_executor(|pulse| async move {
         let (one, two) = (Node::new(1, SECRET, &pulse), Node::new(2, SECRET, &pulse));
         for _ in 0..3 {
-            let dialed = one.dial(&two, 2, Purpose::Replication).await.expect("welcome");
+            let dialed = one.dial(&two, 2, Purpose::Replication).await.expect("accepted");
             let accepted = two.accept().await;
-            dialed.send(vec![Bytes::from_static(b"last words")]).await.expect("sent");
+            dialed.send(vec![Bytes::from_static(b"last frame")]).await.expect("sent");
             dialed.close();
-            assert_eq!(accepted.recv().await.expect("a frame"), &b"last words"[..]);
+            assert_eq!(accepted.recv().await.expect("a frame"), &b"last frame"[..]);
             assert!(matches!(accepted.recv().await, Err(LinkError::Closed)));
             assert!(accepted.is_closed());
             assert!(dialed.send(vec![Bytes::from_static(b"x")]).await.is_err());
@@ -407,7 +407,7 @@ fn a_peer_that_disconnects_during_the_handshake_is_not_counted_as_rejected() {
                 stream.shutdown(std::net::Shutdown::Write).expect("half closed");
                 stream.read_to_end(&mut Vec::new()).expect("closed by the node");
             }
-            done.send(()).expect("the test waits");
+            done.send(()).expect("the receiver is alive");
         });
         finished.recv().await;
         peers.join().expect("ended");

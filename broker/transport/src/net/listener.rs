@@ -264,7 +264,7 @@ mod tests {
                     bind_all(free, 2)
                 };
                 let contenders = [(); BROKERS].map(|()| scope.spawn(contend));
-                contenders.map(|thread| thread.join().expect("it does not panic"))
+                contenders.map(|thread| thread.join().expect("no panic"))
             });
             assert_eq!(outcomes.iter().filter(|outcome| outcome.is_ok()).count(), 1, "{outcomes:?}");
         }

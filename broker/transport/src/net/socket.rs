@@ -106,7 +106,8 @@ pub struct Completion {
 
 /// Reads the next zero-copy notification from the socket's error queue, if there is one.
 pub fn next_completion(socket: &impl AsRawFd) -> io::Result<Option<Completion>> {
-    /// Fits a `sock_extended_err` and the address after it, with the alignment of control messages.
+    /// The size of the control buffer, in words for alignment. It fits a `sock_extended_err` and the address
+    /// after it.
     const CONTROL_WORDS: usize = 32;
     let mut control = [0u64; CONTROL_WORDS];
     loop {

@@ -23,7 +23,8 @@ pub use kafka_tls::session::{
 
 /// The maximum plaintext that is encrypted ahead of the socket.
 pub const ENCRYPT_CHUNK_BYTES: usize = 64 * 1024;
-/// The same limit while no other task needs the core. Larger chunks amortize the fixed cost of a send.
+/// The maximum plaintext that is encrypted ahead while no other task needs the core. Larger chunks amortize
+/// the fixed cost of a send.
 pub const UNCONTENDED_ENCRYPT_CHUNK_BYTES: usize = 4 * ENCRYPT_CHUNK_BYTES;
 
 /// The TLS session of a client connection.

@@ -21,7 +21,7 @@ use bytes::Bytes;
 
 use super::socket::{self, Completion};
 
-/// Below this size, page pinning and the notification cost more than copying.
+/// The minimum size of a zero-copy send. Below it, page pinning and the notification cost more than copying.
 const SEND_BYTES_MIN: usize = 64 * 1024;
 /// The minimum average slice size. Many small slices fill the kernel's packets poorly.
 const SLICE_BYTES_MIN: usize = 8 * 1024;
@@ -279,7 +279,7 @@ mod tests {
     fn the_fallback_on_enobufs_respects_the_copy_limit() {
         let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
         let socket = TcpStream::connect(listener.local_addr().expect("bound")).expect("a connection");
-        socket::enable_zero_copy(&socket).expect("Linux has it");
+        socket::enable_zero_copy(&socket).expect("SO_ZEROCOPY is supported");
         let segments: Vec<Bytes> = (0..4u8).map(|n| Bytes::from(vec![n; 40_000])).collect();
         let (mut sends, counters) = (sends(ZeroCopy::Always, 0), ZeroCopyCounters::default());
         if !exhaust_notification_memory(&socket) {
@@ -288,7 +288,7 @@ mod tests {
         }
         let error = socket::send_zero_copy(&socket, segments.iter()).expect_err("there is no memory");
         assert_eq!(error.raw_os_error(), Some(libc::ENOBUFS));
-        let sent = sends.send(&socket, segments.iter(), 50_000, &counters).expect("it is copied");
+        let sent = sends.send(&socket, segments.iter(), 50_000, &counters).expect("the fallback succeeds");
         assert_eq!(sent, Some(50_000));
         assert!(sends.is_idle() && counters.sends.get() == 0, "no notification is pending");
         assert!(segments.iter().all(Bytes::is_unique));

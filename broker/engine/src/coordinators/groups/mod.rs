@@ -44,7 +44,7 @@ impl<H: Host> Groups<H> {
         }
     }
 
-    /// Limits what clients can create by the shard's share of the `memory` setting.
+    /// Limits the memory of groups, based on `bytes`, the shard's share of the `memory` setting.
     #[must_use]
     pub fn with_shard_memory(self, bytes: u64) -> Self {
         let memory = GroupMemory::new(usize::try_from(bytes).unwrap_or(usize::MAX));

@@ -19,11 +19,12 @@ use crate::remote::state::TieringError;
 use crate::remote::writer::ManifestWriter;
 use crate::remote::{RemoteHost, catalog};
 
-/// Less than the timeout of a forwarded request.
+/// How long to wait for the upload of the source's tail. Shorter than the timeout of a forwarded request.
 const FLUSH_TIMEOUT_MS: i64 = 20_000;
 const CONCURRENT_COMMANDS_MAX: usize = 64;
 
-/// Returns the clone's id. It has at least the records that were acknowledged when this was called.
+/// Clones `source` as `name`, and returns the clone's topic id. The clone has at least the records that were
+/// acknowledged before the call.
 pub async fn clone_topic<H: RemoteHost>(
     host: Rc<H>,
     source: String,
@@ -88,7 +89,8 @@ async fn await_flush<H: RemoteHost>(
     }
 }
 
-/// Reports the partitions whose chunks have reached the high watermark at the first call with this token.
+/// Requests uploads up to each partition's high watermark as of the first call with `token`, and reports the
+/// partitions whose chunks have reached that offset.
 pub(super) fn flush(host: &impl RemoteHost, token: u64, topic_id: Uuid) -> Report {
     let mut report = Report { error: host.remote().failure(host.now_ms()), ..Report::default() };
     for log in host.store().tiered_logs().iter().filter(|log| log.id().topic_id == topic_id) {

@@ -1,5 +1,5 @@
-//! The steps of a restore point on one shard: pausing transactions, and recording the offset at which each
-//! log is cut.
+//! The steps of a restore point on one shard: pausing transactions, and recording each log's *cut*, the
+//! offset at which the log ends in the restore point.
 //!
 //! Logs are cut at their high watermarks, which cover everything that clients have seen as committed.
 //! Transaction coordinators keep appending during the pause, but send neither responses nor markers, so no
@@ -18,9 +18,10 @@ use storage::{PartitionLog, ProducerId};
 
 use crate::remote::RemoteHost;
 
-/// A round that has not been packed after this many ticks counts as abandoned by the controller.
+/// The number of ticks after which a shard discards a round whose pack the controller has not requested.
 const ROUND_TIMEOUT_TICKS: i64 = 20;
 
+/// One shard's state for one attempt to create a restore point.
 pub(super) struct Round<D: Disk> {
     token: u64,
     /// The guard that ends the pause when dropped, and the state of the coordinators at its start.
@@ -52,8 +53,8 @@ pub(super) fn established_leadership<H: RemoteHost>(
     replica.map_or(!log.is_replicated(), |replica| replica.is_high_watermark_current()).then_some(leadership)
 }
 
-/// Whether packs hold the whole log of this topic. Transactional ids end with a restore, and manifests are
-/// saved with their logs.
+/// Whether packs hold the whole log of this topic. The transaction log is excluded because transactional ids
+/// do not survive a restore, and the catalog because each manifest is saved with its log.
 pub(super) fn is_fully_packed(topic: &str) -> bool {
     [GROUP_METADATA_TOPIC, ZNODES_TOPIC, coord::names::SCHEMAS_TOPIC].contains(&topic)
 }

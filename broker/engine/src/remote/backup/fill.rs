@@ -1,4 +1,4 @@
-//! Restores a shard's logs from the packs of a point. Chunks stay in the bucket.
+//! Restores a shard's logs from the packs of a restore point. Chunks stay in the bucket.
 //!
 //! Every replica fills its own log, with the same bytes, before any of them starts. After a crash it resumes
 //! at its log end offset. A damaged piece leaves a gap whose offsets count as missing, as after damage to the
@@ -32,7 +32,8 @@ use crate::replication::replicas::pause;
 
 const LOGGER: &str = "broker::remote";
 
-/// Zxids are offsets, and the lost cluster has used later ones.
+/// The number of offsets that the znode log skips per restore. Zxids are offsets, and the source cluster may
+/// have issued more of them after the restore point.
 const ZXID_JUMP: i64 = 1 << 28;
 const CONCURRENT_REQUESTS_MAX: usize = 8;
 const CONCURRENT_LOGS_MAX: usize = 64;
@@ -50,7 +51,7 @@ pub(super) async fn fill<H: RemoteHost>(host: Rc<H>, metadata_offset: i64) -> Re
     let SavedLogs { mut logs, lost_packs, sizes } =
         archive.logs(&point, |id| host.store().partition(id).is_some()).await?;
     if !lost_packs.is_empty() {
-        // With a lost mount, all packs look lost.
+        // Rule out an unmounted or wrong bucket, in which all packs would appear lost.
         probe::check_bucket_identity(&*host).await?;
         compensate_for_lost_packs(&*host, &point, &mut logs);
     }
@@ -107,7 +108,7 @@ pub(super) async fn fill<H: RemoteHost>(host: Rc<H>, metadata_offset: i64) -> Re
             remote.backup.filled_bytes.set((done, total));
         }
     }
-    // A failure must not cancel the others, which may be writing a checkpoint.
+    // One log's failure must not cancel the other logs, which may be writing a checkpoint.
     let finished = stream::iter(targets.values())
         .map(|target| target.finish(&point, &restoring, owner))
         .buffered(CONCURRENT_LOGS_MAX);
@@ -144,7 +145,7 @@ struct Target<'a, H: RemoteHost> {
     host: &'a Rc<H>,
     log: PartitionLog<H::Disk>,
     saved: SavedLog,
-    /// The offsets of its damaged pieces.
+    /// The offset ranges of the log's damaged pieces.
     lost: RefCell<Vec<Range<Offset>>>,
 }
 
@@ -153,8 +154,8 @@ impl<H: RemoteHost> Target<'_, H> {
         self.log.offsets().log_end_offset
     }
 
-    /// A replica that has lost its disk may still be filling when the others start. Then it copies the rest
-    /// from its leader.
+    /// Fails if the restore has ended. A replica that has lost its disk may still be restoring when the other
+    /// replicas start; it then replicates the rest from its leader.
     fn check_restoring(&self) -> Result<(), TieringError> {
         self.host.image().restoring().map(drop).ok_or(TieringError::Outdated)
     }

@@ -13,23 +13,23 @@ use crate::controller::commands::submit;
 use crate::remote::state::TieringError;
 use crate::remote::{RemoteHost, collector, probe};
 
-/// The low bits of an epoch are random, so that two copies of a cluster diverge. The high bits count the
-/// renewals.
+/// The number of low bits of a lease epoch that are random, so that two copies of a cluster diverge. The high
+/// bits count the renewals.
 const RANDOM_BITS: u32 = 24;
-/// These disks may be a copy of another cluster's. That cluster counts as stopped after two missed renewals
-/// plus this many ticks.
+/// The extra ticks, beyond two lease intervals, that a node waits after startup before its first renewal. Its
+/// disks may be a copy of a cluster that is still running.
 const MARGIN_TICKS: i64 = 10;
-/// This many consecutive failures are not reported, because a failover or a single bad request can cause
-/// them.
+/// The number of consecutive failures that are not reported, because a failover or a single bad request can
+/// cause them.
 const TOLERATED_FAILURES: u32 = 4;
 
 fn next_epoch(epoch: u64, random: u64) -> u64 {
     (epoch | ((1 << RANDOM_BITS) - 1)).saturating_add(1) | random >> (u64::BITS - RANDOM_BITS)
 }
 
-/// Whether the highest `published` epoch belongs to a history that a cluster with the `known` epoch lacks.
-/// `published` may be the lower one: a disk snapshot can have an uncommitted renewal that its original has
-/// replaced.
+/// Whether the highest `published` epoch comes from a renewal that a cluster at the `known` epoch has not
+/// seen. `published` may be lower than `known`: a disk snapshot can contain an uncommitted renewal that the
+/// original cluster has replaced.
 pub(in crate::remote) fn is_divergent_epoch(published: u64, known: u64) -> bool {
     published != known && published >> RANDOM_BITS >= known >> RANDOM_BITS
 }
@@ -38,14 +38,14 @@ pub(super) fn term(host: &impl RemoteHost) -> Option<u64> {
     host.metadata().controller.get()?.term()
 }
 
-/// Whether this controller has shown that the cluster is current.
+/// Whether this controller has renewed the lease in its current term.
 pub(super) fn is_held(host: &impl RemoteHost, backup: &Backup) -> bool {
     term(host).is_some_and(|term| host.remote().backup.held_lease.get() == Some((term, backup.owner)))
 }
 
 pub(in crate::remote) async fn run<H: RemoteHost>(host: Rc<H>) {
     let (remote, settings) = (host.remote(), &host.remote().settings);
-    // A node that has just started lets a running original renew first.
+    // If this node was started from copied disks, let the original cluster renew first.
     let yields_until_ms = host.now_ms() + 2 * settings.lease_interval_ms() + MARGIN_TICKS * settings.tick_ms;
     let (mut due_ms, mut failures) = (host.now_ms(), 0);
     while !host.is_closing() {
@@ -80,7 +80,7 @@ pub(in crate::remote) async fn run<H: RemoteHost>(host: Rc<H>) {
     }
 }
 
-/// Returns the cluster's leases and points. Fails unless the cluster is the current owner.
+/// Returns the cluster's lease epochs and restore points. Fails unless the cluster is the current owner.
 pub(super) async fn check<H: RemoteHost>(
     host: &Rc<H>,
     backup: &Backup,
@@ -107,7 +107,8 @@ pub(super) async fn check<H: RemoteHost>(
     Ok((leases, points))
 }
 
-/// Returns false if it `yields` to a cluster that may be running.
+/// Renews the lease. Returns `false` without renewing if `should_defer` is set and another copy of the
+/// cluster may hold the lease.
 async fn renew<H: RemoteHost>(host: &Rc<H>, backup: &Backup, yields: bool) -> Result<bool, TieringError> {
     let (archive, is_renewal) = (host.remote().archive(backup.id)?, is_held(&**host, backup));
     let (leases, points) = check(host, backup).await?;
@@ -121,7 +122,8 @@ async fn renew<H: RemoteHost>(host: &Rc<H>, backup: &Backup, yields: bool) -> Re
     if !is_renewal && archive.cluster(backup.owner).await?.is_none() {
         takeover::write_cluster_info(&**host, archive, backup.owner, false).await?;
     }
-    // An epoch that could not be published is not raised, or a copy would overtake its original unseen.
+    // Retry an unpublished epoch instead of raising it. Otherwise a copy of the cluster could overtake the
+    // original undetected.
     let is_published = backup.lease_epoch == 0 || leases.last() >= Some(&backup.lease_epoch);
     let old = backup.clone();
     let epoch = if is_published { next_epoch(old.lease_epoch, host.random_bits()) } else { old.lease_epoch };

@@ -3,13 +3,13 @@
 //!
 //! | on the controller | on each shard |
 //! |---|---|
-//! | `scheduler`: starts due work; `steps`: sending steps | `steps`: receiving them |
-//! | `round`: one restore point, and the expiry of old ones | `cuts`: the pause and the cuts; `packer`: packs |
-//! | `restore`: the claim, metadata and progress | `fill`: logs |
-//! | `lease`: proving that the cluster is current; `takeover`: claims, and their reversal | |
-//! | `points`: selecting a restore point; `verify`: verifying it | |
-//! | `topic`: restoring one topic; `tail`: turning packs into chunks | |
-//! | `clone` | `clone`: uploading the source's tail |
+//! | `scheduler`: starts due work; `steps`: sends steps | `steps`: executes steps |
+//! | `round`: creates and expires restore points | `cuts`: records end offsets; `packer`: uploads packs |
+//! | `restore`: takes ownership and restores metadata | `fill`: restores logs |
+//! | `lease`: renews the backup lease; `takeover`: transfers ownership | |
+//! | `points`: selects a restore point; `verify`: verifies it | |
+//! | `topic`: restores one topic; `tail`: converts packs to chunks | |
+//! | `clone`: creates a clone | `clone`: uploads the source's tail |
 
 mod clone;
 mod cuts;
@@ -79,13 +79,13 @@ impl From<TieringError> for BackupError {
     }
 }
 
-/// One shard's state.
+/// One shard's backup and restore state.
 pub(super) struct State<D: Disk> {
     round: RefCell<Option<cuts::Round<D>>>,
     chain: RefCell<packer::Chain<D>>,
-    /// The latest pack or fill.
+    /// The latest job that uploads a pack or restores logs.
     job: RefCell<Option<steps::Job>>,
-    /// The written and total bytes of the current fill.
+    /// The written and total bytes of the log restore in progress.
     filled_bytes: Cell<(u64, u64)>,
     /// On the controller: the progress of a restore.
     progress: RefCell<Report>,
@@ -93,10 +93,10 @@ pub(super) struct State<D: Disk> {
     start_lock: tokio::sync::Mutex<()>,
     /// On the controller: when it last searched for unknown topics.
     last_search_ms: Cell<Option<storage::MonotonicMs>>,
-    /// On the controller: the term and owner for which it has renewed the lease, unless that has since turned
-    /// out to be outdated.
+    /// On the controller: the term and owner id of the last lease renewal. Cleared if the cluster turns out
+    /// to be outdated or superseded.
     held_lease: Cell<Option<(u64, u64)>>,
-    /// On the controller: packs that no further point may use.
+    /// On the controller: damaged packs, which new restore points must not reference.
     damaged_packs: RefCell<BTreeSet<storage::remote::PackId>>,
     verifications: Jobs<Verification>,
     topic_restores: Jobs<RestoredTopic>,

@@ -1,4 +1,5 @@
-//! Uploads a shard's logs up to their cuts, as one pack. A new leader starts with a base entry.
+//! Uploads a shard's logs up to their cut offsets, as one pack. A log's first entry under a new leader is a
+//! self-contained *base entry*; later entries can be incremental.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -18,7 +19,7 @@ use crate::remote::state::{TieringError, acquire_quota, partition_name};
 use crate::remote::writer::ManifestWriter;
 use crate::remote::{RemoteHost, upload};
 
-/// A log whose uploads are this many chunks behind is not packed.
+/// The upload backlog, in chunks, at which a log's records are no longer packed.
 const BACKLOG_CHUNKS: usize = 4;
 /// How long to wait for chunk uploads that are due. Records that are in no chunk by then go into the pack.
 const UPLOAD_TIMEOUT_TICKS: i64 = 20;
@@ -54,7 +55,7 @@ pub(super) async fn pack<H: RemoteHost>(
     order: PackRequest,
 ) -> Result<Report, TieringError> {
     let logs = cuts::end(&*host, token).ok_or(TieringError::Outdated)?.logs;
-    // A leadership that is still valid at this offset is the one in the point's metadata.
+    // Catch up first, so that leadership is checked against metadata at least as new as the restore point's.
     wait_for_metadata(&*host, order.metadata_offset).await?;
     await_chunks(&*host, &logs).await;
     let chain = &host.remote().backup.chain;
@@ -138,7 +139,7 @@ fn is_backlogged<H: RemoteHost>(host: &H, log: &PartitionLog<H::Disk>) -> bool {
     })
 }
 
-/// Records that fill a part become a chunk first, so that they are uploaded only once.
+/// Waits for chunk uploads that are due, so that their records are not uploaded again in the pack.
 async fn await_chunks<H: RemoteHost>(host: &H, logs: &[CutLog<H::Disk>]) {
     let settings = &host.remote().settings;
     let deadline_ms = host.now_ms() + UPLOAD_TIMEOUT_TICKS * settings.tick_ms;

@@ -1,4 +1,4 @@
-//! Lists the restore points in the bucket, and chooses one for an operator.
+//! Lists the restore points in the bucket, and selects one by an operator's criteria.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -28,11 +28,11 @@ pub struct ChosenPoint {
     /// The backup id.
     pub backup: u64,
     pub id: PointId,
-    /// Empty if only release 0.3.0 has run that cluster.
+    /// The cluster that wrote the restore point. Empty if it has only ever run release 0.3.0.
     pub cluster: ClusterInfo,
 }
 
-/// A point, and whether this cluster wrote it.
+/// A restore point, and whether this cluster wrote it.
 pub type ListedPoint = (ChosenPoint, bool);
 
 impl ChosenPoint {

@@ -1,5 +1,5 @@
-//! Topic ids in offset requests. A request has either names or ids. ACLs need the name and offsets need both,
-//! so handlers resolve the other first.
+//! Topic ids in offset requests. A request has either names or ids. ACLs need the name and stored offsets
+//! need both, so handlers first look up whichever is missing.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -12,8 +12,8 @@ use uuid::Uuid;
 
 use crate::api::call::Call;
 
-/// The names and ids of a request's topics. They go to the coordinator with the request, because its shard
-/// may have another image.
+/// The names and ids of a request's topics. They are sent with the request, because the coordinator's shard
+/// may have a different metadata image.
 #[derive(Debug, Clone)]
 pub struct TopicNames {
     names: BTreeMap<Uuid, Arc<str>>,

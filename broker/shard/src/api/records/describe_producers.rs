@@ -19,7 +19,8 @@ use crate::api::call::{Call, HandlerResult};
 /// An error code and its message.
 type PartitionError = (ErrorCode, String);
 
-/// The coordinator epoch before the first marker, or the start offset without an open transaction.
+/// The sentinel for the coordinator epoch before the first marker, and for the start offset if no transaction
+/// is open.
 const NONE: i32 = -1;
 
 /// Followers respond too, so that an operator can compare replicas.

@@ -57,7 +57,7 @@ const FIRST_VERSION_WITH_TOPIC_IDS: i16 = 13;
 const FIRST_VERSION_WITH_LEADER_HINTS: i16 = 16;
 /// A response uses at most this fraction (1/n) of a shard's request budget.
 const RESPONSE_BUDGET_DIVISOR: u64 = 64;
-/// The lower bound of that limit.
+/// The minimum value of the budget-derived response size limit.
 const RESPONSE_LIMIT_BYTES_MIN: usize = 1 << 20;
 
 pub(crate) async fn handle(call: Call) -> HandlerResult {
@@ -215,7 +215,8 @@ pub(crate) async fn read_or_wait(
             wait = FetchWait { min_bytes: 1, deadline: wait.deadline.max(Instant::now() + remote_wait) };
         }
         let is_enough = bytes >= wait.min_bytes || results.iter().any(ReadResult::needs_immediate_response);
-        // The wakeup yielded nothing, because no further batch fits within the limits.
+        // Whether the last wakeup yielded no new data, for example because no further batch fits within the
+        // limits.
         let is_stuck = bytes_before.is_some_and(|before| bytes <= before);
         let remaining = wait.deadline.saturating_duration_since(Instant::now());
         if is_enough || is_stuck || remaining.is_zero() || groups.is_empty() {
@@ -277,7 +278,7 @@ fn find_readable(
 }
 
 /// Waits until the partitions are worth rereading. Returns `false` on timeout or shutdown. `bytes_read` is
-/// the size of each group's last read.
+/// the size of the last read on each shard.
 ///
 /// With several shards, each waits for an equal share of the missing bytes. Once the total has arrived, at
 /// least one shard has its share.
@@ -469,7 +470,7 @@ mod tests {
         let mut results = vec![result(&[]), result(&[100]), result(&[30, 30, 30]), result(&[10])];
         apply_limits(&mut results, 50, |_| usize::MAX);
         let bytes: Vec<_> = results.iter().map(|result| result.bytes).collect();
-        assert_eq!(bytes, vec![0, 100, 0, 0], "the first batch is whole and uses the limit up");
+        assert_eq!(bytes, vec![0, 100, 0, 0], "the first batch is kept and exhausts the limit");
         let mut results = vec![result(&[10]), result(&[30, 30, 30]), result(&[10])];
         apply_limits(&mut results, 75, |_| usize::MAX);
         let bytes: Vec<_> = results.iter().map(|result| result.bytes).collect();

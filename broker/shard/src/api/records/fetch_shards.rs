@@ -19,7 +19,7 @@ use crate::shard::Shard;
 /// The reads of one request grouped by shard, each with its index in the request.
 pub(crate) type ReadsByShard = ByOwner<(usize, PartitionRead)>;
 
-/// The reads of a group, without their indexes.
+/// The reads of one shard, without their indexes.
 pub(crate) fn reads_of(group: &[(usize, PartitionRead)]) -> Few<PartitionRead> {
     group.iter().map(|(_, read)| *read).collect()
 }
@@ -127,7 +127,7 @@ struct Demand {
     bytes: usize,
 }
 
-/// Allocates `max_bytes` to the groups, serving `demands` in request order. The first partition with data
+/// Allocates `max_bytes` to the shards, serving `demands` in request order. The first partition with data
 /// always gets an allocation, because a fetch must make progress.
 fn divide(max_bytes: usize, demands: &[Demand], groups: usize) -> Vec<usize> {
     let (mut allocations, mut remaining) = (vec![0; groups], max_bytes.max(1));

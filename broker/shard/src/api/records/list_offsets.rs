@@ -250,7 +250,7 @@ fn partition_response(
 ) -> ListOffsetsPartitionResponse<'static> {
     let (error, listed) = match result {
         Ok(listed) => (ErrorCode::NONE, listed),
-        // Older clients do not know that code, and also retry on this one.
+        // Older clients do not know OFFSET_NOT_AVAILABLE, but retry on LEADER_NOT_AVAILABLE.
         Err(ErrorCode::OFFSET_NOT_AVAILABLE) if version < FIRST_VERSION_WITH_OFFSET_NOT_AVAILABLE => {
             (ErrorCode::LEADER_NOT_AVAILABLE, ListedOffset::NOT_FOUND)
         }

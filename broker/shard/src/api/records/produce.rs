@@ -1,9 +1,9 @@
 //! Produce (key 0): appends record batches to partition logs, and acknowledges them when they are durable.
 //!
-//! The work that must follow a connection's request order (validation, offset assignment, the journal append)
-//! happens in the first poll of [`handle`], on receipt. Only the wait for durability comes later, when the
-//! request's memory has been released. All partitions of another shard are sent in one mesh call, with their
-//! records as slices of the frame.
+//! The order of a connection's appends is fixed in the first poll of [`handle`], on receipt, except for
+//! requests that need up-conversion. Validation, offset assignment and the journal append normally start
+//! there too, and the request's memory is released before the wait for durability. All partitions of another
+//! shard are sent in one mesh call, with their records as slices of the frame.
 //!
 //! Source: KIP-98 (idempotence), KIP-467 (record errors), KIP-516 (topic ids), KIP-951 (leader hints),
 //! `kafka.server.ReplicaManager.appendRecords`.
@@ -89,7 +89,8 @@ pub(crate) async fn handle(mut call: Call) -> HandlerResult {
     conversion.iter_mut().for_each(old_produce::ConvertedRequest::release_order_guard);
     let mut response = response_without_results(&request);
     response.throttle_time_ms = call.charge(QuotaKey::ProducerByteRate, call.frame_bytes() as f64);
-    // The records are now in the journal's buffer, so the receive buffer can be reused during the sync.
+    // Appends that still need their records hold their own slices. Otherwise, the receive buffer can be
+    // reused during the sync.
     call.release_frame();
     let mut results = pending.await;
     if let Some(conversion) = conversion {

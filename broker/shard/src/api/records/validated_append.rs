@@ -99,7 +99,8 @@ fn append_one(
     Either::Left(async move { receiver.await.expect("the task runs to completion").await }.boxed_local())
 }
 
-/// Sets the batch's verdict. Returns the registry's check, if the verdict depends on it.
+/// Stores the result of local validation in `append.validation`. Returns the pending registry check, if one
+/// is needed.
 fn validate(shard: &Rc<Shard>, append: &mut PartitionAppend, rules: AppendOptions) -> Option<RegistryCheck> {
     let image = shard.image();
     let topic = image.topic_by_id(append.id.topic_id)?;

@@ -21,12 +21,12 @@ use super::access;
 use crate::api::call::Call;
 use crate::shard::Shard;
 
-/// The most partitions that a broker can host.
+/// The maximum number of partitions per request, which is as many as a broker can host.
 const PARTITIONS_MAX: usize = 100_000;
-/// The length of a UUID.
+/// The maximum length of a member id, which fits a UUID.
 const MEMBER_ID_BYTES_MAX: usize = 36;
-/// The limit on runs of one acknowledgement type per request. A run takes one byte on the wire, but 24 in
-/// memory.
+/// The maximum number of acknowledgement runs (consecutive offsets with the same type) per request. A run
+/// takes one byte on the wire, but 24 in memory.
 const RUNS_MAX: usize = 1 << 18;
 
 /// Authorizes and validates a request with `partitions` partitions, and returns its session key.
@@ -70,8 +70,8 @@ fn release_all(shard: &Shard, holder: &Arc<Holder>) {
     }
 }
 
-/// Applies acknowledgements, where `None` marks invalid ones, and then releases the records of a closing
-/// session. The future yields each partition's error.
+/// Applies each partition's acknowledgements (`None` if they are invalid), and then releases the records of a
+/// closing session. The future yields each partition's error.
 pub(super) fn acknowledge(
     call: &Call,
     session: &Session,

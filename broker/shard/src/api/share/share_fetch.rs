@@ -33,7 +33,7 @@ use crate::net::DispatchOutcome;
 use crate::shard::Shard;
 
 const RECORD_LIMIT_MODE: i8 = 1;
-/// Clients refetch immediately after most errors, so a response with only errors is delayed.
+/// The delay of a response that has only errors, because clients refetch immediately after most errors.
 const ERROR_BACKOFF: Duration = Duration::from_millis(100);
 
 /// Responds when the acknowledgements are durable, and there are records or the wait is over.

@@ -1,4 +1,4 @@
-//! The requests that a producer sends in every transaction.
+//! The requests that add partitions to a transaction and end it.
 
 pub(super) mod add_partitions_to_txn;
 pub(super) mod end_txn;

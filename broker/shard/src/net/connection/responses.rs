@@ -11,7 +11,7 @@ use protocol::wire::Few;
 
 use super::{CloseReason, DispatchOutcome, Driver, RequestState, YIELD_BYTES};
 
-/// Ready responses are gathered into one send up to this size.
+/// The size up to which ready responses are gathered into one send.
 const GATHER_BYTES: usize = 256 * 1024;
 
 impl Driver {

@@ -63,7 +63,7 @@ fn run_handshake(
             Err(error) => {
                 // The connection driver makes these calls before it closes the connection.
                 let mut responses = SendQueue::default();
-                responses.push([Bytes::from_static(b"an answer")]);
+                responses.push([Bytes::from_static(b"a response")]);
                 assert_eq!((encrypt(&mut server, &mut responses), server.close_notify()), (None, None));
                 return Err(error);
             }

@@ -65,7 +65,7 @@ fn pipelined_responses_stay_in_order_across_a_move() {
     assert!(responses.iter().map(|(_, number)| *number).eq(0..REQUESTS));
     let changes = responses.windows(2).filter(|pair| pair[0].0 != pair[1].0).count();
     assert_eq!(server.moves(), 1);
-    assert_eq!((changes, responses.last().expect("many").0), (1, 1 - initial_shard), "it moved, once");
+    assert_eq!((changes, responses.last().expect("many").0), (1, 1 - initial_shard), "exactly one move");
     assert_clean_stop(server);
 }
 

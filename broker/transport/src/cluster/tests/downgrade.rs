@@ -6,7 +6,7 @@ use std::thread;
 use super::*;
 use crate::cluster::cipher::TLS_FIRST_BYTE;
 
-/// Connections to it come from 127.0.0.1, so it counts as another host.
+/// A loopback address that counts as another host, because connections to it come from 127.0.0.1.
 const OTHER_HOST: &str = "127.0.0.2";
 
 fn listener_on_other_host() -> (TcpListener, HostPort) {
@@ -88,7 +88,7 @@ fn a_node_that_has_disabled_tls_is_still_reachable() {
         let (one, before) = (Node::new(1, SECRET, &pulse), Node::new(2, SECRET, &pulse));
         dial(&one, &proxy(&before, Fault::None)).await.expect("an encrypted link");
         let after = Node::with_tls(2, 0, SECRET, ClusterTls::Off, &pulse);
-        dial(&one, &proxy(&after, Fault::None)).await.expect("a link in clear text");
+        dial(&one, &proxy(&after, Fault::None)).await.expect("a plaintext link");
     });
 }
 
@@ -96,7 +96,7 @@ fn a_node_that_has_disabled_tls_is_still_reachable() {
 fn a_node_of_an_earlier_release_gets_plaintext_unless_it_has_used_tls_before() {
     on_executor(|pulse| async move {
         let one = Node::new(1, SECRET, &pulse);
-        dial(&one, &earlier_release()).await.expect("a link in clear text");
+        dial(&one, &earlier_release()).await.expect("a plaintext link");
         let two = Node::with_tls(2, 0, SECRET, ClusterTls::Required, &pulse);
         two.dial(&one, 1, Purpose::Replication).await.expect("an encrypted link");
         let result = dial(&one, &earlier_release()).await;

@@ -17,7 +17,7 @@ fn established_sessions() -> (Tls, Session<UnbufferedClientConnection>) {
         let mut to_server = client.decrypt(&mut to_client, |_| ()).expect("a valid handshake").reply;
         to_client = server.decrypt(&mut to_server, |_| ()).expect("a valid handshake").reply;
     }
-    assert_eq!(client.decrypt(&mut to_client, |_| ()).expect("nothing is wrong"), DecryptOutcome::default());
+    assert_eq!(client.decrypt(&mut to_client, |_| ()).expect("valid records"), DecryptOutcome::default());
     (server, client)
 }
 
@@ -81,7 +81,7 @@ fn data_survives_arbitrary_fragmentation() {
 fn a_corrupt_record_fails_the_session_and_alerts_the_peer() {
     let (mut server, mut client) = established_sessions();
     let mut responses = SendQueue::default();
-    responses.push([Bytes::from_static(b"an answer")]);
+    responses.push([Bytes::from_static(b"a response")]);
     let mut ciphertext = encrypt_all(&mut server, responses);
     *ciphertext.last_mut().expect("a record") ^= 1;
     let failure = client.decrypt(&mut ciphertext, |_| ()).expect_err("the record is corrupt");
