@@ -6,8 +6,8 @@ use std::sync::Arc;
 
 use coord::security::authorizer::decide;
 use coord::security::{
-    AccessRequest, AclBinding, Acls, AuthorizationCache, Operation, PatternType, Permission, Principal,
-    Requester, ResourceType, Rules,
+    AccessRequest, AclBinding, Acls, AuthorizationCache, AuthorizerConfig, Operation, PatternType,
+    Permission, Principal, Requester, ResourceType,
 };
 use divan::Bencher;
 
@@ -38,14 +38,14 @@ const HOST: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
 
 #[divan::bench(args = USERS)]
 fn uncached(bencher: Bencher, users: usize) {
-    let (acls, rules, principal) = (acls(users), Rules::default(), Principal::user("0"));
+    let (acls, rules, principal) = (acls(users), AuthorizerConfig::default(), Principal::user("0"));
     let requester = Requester { principal: &principal, host: HOST };
     bencher.bench_local(|| decide(black_box(&acls), &rules, requester, black_box(ACTION)).is_allowed());
 }
 
 #[divan::bench(args = USERS)]
 fn cached(bencher: Bencher, users: usize) {
-    let (acls, rules, principal) = (acls(users), Arc::new(Rules::default()), Principal::user("0"));
+    let (acls, rules, principal) = (acls(users), Arc::new(AuthorizerConfig::default()), Principal::user("0"));
     let requester = Requester { principal: &principal, host: HOST };
     let is_allowed = || decide(&acls, &rules, requester, ACTION).is_allowed();
     let mut cache = AuthorizationCache::default();

@@ -22,7 +22,7 @@ const TERM_JUMP: u64 = 1 << 20;
 
 /// The UUID version that marks a broker's incarnation id as possibly outdated: the broker may have registered
 /// again in a lost entry.
-pub const RECOVERED_ID: Version = Version::Sha1;
+pub const RECOVERED_ID_VERSION: Version = Version::Sha1;
 
 /// How many recoveries precede the entry at `index`.
 pub fn recoveries_before(index: u64) -> u64 {
@@ -120,7 +120,8 @@ fn after_recovery(mut record: MetadataRecord) -> MetadataRecord {
         MetadataRecord::RegisterBroker(broker) => {
             broker.fenced = true;
             if broker.incarnation_id.get_version() == Some(Version::Custom) {
-                let id = Builder::from_bytes(broker.incarnation_id.into_bytes()).with_version(RECOVERED_ID);
+                let id = Builder::from_bytes(broker.incarnation_id.into_bytes())
+                    .with_version(RECOVERED_ID_VERSION);
                 broker.incarnation_id = id.into_uuid();
             }
         }

@@ -12,7 +12,7 @@ use protocol::{
     wire::Few,
 };
 use std::{hint::black_box, path::Path, rc::Rc};
-use storage::clock::{MonotonicMs, ProvenWallClockMs, WallClockMs};
+use storage::clock::{MonotonicMs, ValidatedWallClockMs, WallClockMs};
 use storage::{
     AppendContext, LeaderEpoch, LogConfig, Offset, PartitionId, PartitionLog, PartitionSpec, ShardStore,
     StoreConfig,
@@ -85,7 +85,7 @@ fn append(bencher: Bencher, (records, value_bytes): (usize, usize)) {
         black_box(log.append(&batch, &validated, CONTEXT)).expect("the store has capacity");
         appended += 1;
         if appended % 1000 == 0 {
-            pool.run_until(store.enforce_retention(ProvenWallClockMs(NOW))).expect("nothing fails");
+            pool.run_until(store.enforce_retention(ValidatedWallClockMs(NOW))).expect("nothing fails");
         }
     });
 }

@@ -58,7 +58,7 @@ point_in_time! {
 point_in_time! {
     /// Wall clock time that is safe for deletion decisions, in milliseconds since the epoch. See
     /// [`ClockGuard`].
-    ProvenWallClockMs
+    ValidatedWallClockMs
 }
 
 impl MonotonicMs {
@@ -75,7 +75,7 @@ impl Sub for MonotonicMs {
     }
 }
 
-impl ProvenWallClockMs {
+impl ValidatedWallClockMs {
     /// The age of a stored timestamp in ms; negative if it is in the future.
     pub const fn since(self, timestamp_ms: i64) -> i64 {
         self.0.saturating_sub(timestamp_ms)

@@ -208,7 +208,7 @@ fn has_format(path: &Path) -> Result<bool, DataDirError> {
                 // The container image has these mount points in `/var/lib/kafka` and `/bitnami/kafka`.
                 let is_unused = (name == "data" || name == "logs")
                     && fs::read_dir(path.join(&name)).is_ok_and(|mut entries| entries.next().is_none());
-                if !is_harmless && !is_unused && !is_configuration(&name) {
+                if !is_harmless && !is_unused && !is_operator_file(&name) {
                     // This broker writes its own `meta.properties` only after the format file.
                     let is_kafka_dir = path.join("meta.properties").exists();
                     let foreign = if is_kafka_dir { DataDirError::KafkaData } else { DataDirError::Foreign };
@@ -222,7 +222,7 @@ fn has_format(path: &Path) -> Result<bool, DataDirError> {
 
 /// Returns whether a file may be the configuration, the broker's log output or the ready file, which
 /// operators may keep in the data directory.
-fn is_configuration(name: &OsStr) -> bool {
+fn is_operator_file(name: &OsStr) -> bool {
     let extension = Path::new(name).extension().and_then(OsStr::to_str).unwrap_or_default();
     name != "meta.properties" && ["properties", "toml", "json", "log"].contains(&extension)
 }

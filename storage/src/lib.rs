@@ -39,7 +39,7 @@ pub mod types;
 pub mod wake;
 pub mod window;
 
-pub use clock::{MonotonicMs, ProvenWallClockMs, WallClockMs};
+pub use clock::{MonotonicMs, ValidatedWallClockMs, WallClockMs};
 pub use config::LogConfig;
 pub use error::{DiskError, DiskOperation, JournalError, StorageError};
 pub use read_outcome::ReadOutcome;

@@ -9,7 +9,7 @@ use broker_engine::controller::{CONTROLLER_SHARD, connectivity};
 use broker_runtime::memory;
 use broker_runtime::metrics::Samples;
 use broker_server::shard::scrape::MetricsSnapshot;
-use coord::health::{Exclusion, Problem};
+use coord::health::{ExclusionReason, Problem};
 use hyper::Method;
 use serde_json::json;
 use tokio::time::timeout;
@@ -110,7 +110,7 @@ async fn not_ready(admin: &Admin) -> Response {
         std::future::ready(shard.metadata.quorum().is_some_and(|quorum| quorum.has_diverged()))
     });
     match timeout(Duration::from_millis(200), has_diverged).await {
-        Ok(true) => Response::text(503, format!("not ready: {}\n", Exclusion::Diverged)),
+        Ok(true) => Response::text(503, format!("not ready: {}\n", ExclusionReason::Diverged)),
         _ => Response::text(503, "not ready: starting or stopping\n"),
     }
 }
@@ -244,7 +244,7 @@ async fn shards(admin: &Admin) -> Response {
             "shard": shard.id.0,
             "core": shard.broker.cores_are_pinned.then_some(shard.broker.cores[shard.id.0]),
             "connections": shard.net.get().map_or(0, |net| net.connection_count()),
-            "requests_in_flight": shard.pulse.in_flight(),
+            "requests_in_flight": shard.progress_signal.in_flight(),
             "memory_budget_bytes": shard.budget.total_bytes(),
             "memory_used_bytes": shard.budget.used_bytes(),
         }))

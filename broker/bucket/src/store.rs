@@ -11,7 +11,7 @@ use futures::{StreamExt, TryStreamExt, stream};
 use object_store::path::Path;
 use object_store::{GetOptions, GetResultPayload, MultipartUpload, ObjectStore, ObjectStoreExt};
 use protocol::redact;
-use storage::remote::{Bucket, Checksummed, Pending, RemoteError, Upload};
+use storage::remote::{Bucket, BucketFuture, Checksummed, RemoteError, Upload};
 use tokio::runtime::{Builder, Runtime};
 
 use crate::Location;
@@ -105,7 +105,7 @@ fn run<T: Send + 'static>(
     action: &'static str,
     name: &str,
     request: impl Future<Output = Result<T, BoxError>> + Send + 'static,
-) -> Pending<T> {
+) -> BucketFuture<T> {
     let (task, name) = (RUNTIME.get().expect("the threads are started").spawn(request), name.to_owned());
     Box::pin(async move {
         task.await.unwrap_or_else(|error| Err(error.into())).map_err(|error| RemoteError::Request {
@@ -128,7 +128,7 @@ pub(crate) fn describe(error: &dyn Error) -> String {
 }
 
 impl Bucket for ObjectBucket {
-    fn put(&self, name: &str, bytes: Bytes) -> Pending<()> {
+    fn put(&self, name: &str, bytes: Bytes) -> BucketFuture<()> {
         let (writer, path) = (Arc::clone(&self.writer), self.path(name));
         let mounted = self.check_mounted(name);
         run("write", name, async move {
@@ -137,7 +137,7 @@ impl Bucket for ObjectBucket {
         })
     }
 
-    fn begin_upload(&self, name: &str) -> Pending<Box<dyn Upload>> {
+    fn begin_upload(&self, name: &str) -> BucketFuture<Box<dyn Upload>> {
         let (writer, path, owned) = (Arc::clone(&self.writer), self.path(name), name.to_owned());
         let mounted = self.check_mounted(name);
         let upload = run("write", name, async move {
@@ -147,7 +147,7 @@ impl Bucket for ObjectBucket {
         Box::pin(async move { Ok(Box::new(upload.await?) as Box<dyn Upload>) })
     }
 
-    fn read(&self, name: &str, position: u64, lengths: Vec<usize>) -> Pending<Vec<Checksummed>> {
+    fn read(&self, name: &str, position: u64, lengths: Vec<usize>) -> BucketFuture<Vec<Checksummed>> {
         let (store, path) = (Arc::clone(&self.store), self.path(name));
         run("read", name, async move {
             let range = position..position + lengths.iter().sum::<usize>() as u64;
@@ -164,7 +164,7 @@ impl Bucket for ObjectBucket {
         })
     }
 
-    fn get(&self, name: &str, max_bytes: usize) -> Pending<Option<Bytes>> {
+    fn get(&self, name: &str, max_bytes: usize) -> BucketFuture<Option<Bytes>> {
         let (store, path) = (Arc::clone(&self.store), self.path(name));
         run("read", name, async move {
             let object = store.get(&path).await?;
@@ -180,7 +180,7 @@ impl Bucket for ObjectBucket {
         self.keys.decrypt(ciphertext)
     }
 
-    fn list_sizes(&self, directory: &str) -> Pending<Vec<(String, u64)>> {
+    fn list_sizes(&self, directory: &str) -> BucketFuture<Vec<(String, u64)>> {
         let (store, path) = (Arc::clone(&self.store), self.path(directory));
         run("list", directory, async move {
             Ok(store
@@ -191,7 +191,7 @@ impl Bucket for ObjectBucket {
         })
     }
 
-    fn list_unfinished(&self, directory: &str) -> Pending<Vec<String>> {
+    fn list_unfinished(&self, directory: &str) -> BucketFuture<Vec<String>> {
         let path = self.root.as_ref().map(|root| root.join(directory));
         let list = move || {
             let entries = path.into_iter().flat_map(std::fs::read_dir).flatten().flatten();
@@ -204,7 +204,7 @@ impl Bucket for ObjectBucket {
         run("list", directory, async move { Ok(tokio::task::spawn_blocking(list).await?) })
     }
 
-    fn list_directories(&self, directory: &str) -> Pending<Vec<String>> {
+    fn list_directories(&self, directory: &str) -> BucketFuture<Vec<String>> {
         let (store, path) = (Arc::clone(&self.store), self.path(directory));
         run("list", directory, async move {
             let listed = store.list_with_delimiter(Some(&path)).await?;
@@ -212,7 +212,7 @@ impl Bucket for ObjectBucket {
         })
     }
 
-    fn delete(&self, names: &[String]) -> Pending<()> {
+    fn delete(&self, names: &[String]) -> BucketFuture<()> {
         let staged: Vec<_> = names
             .iter()
             .filter_map(|name| Some(self.root.as_ref()?.join(format!("{name}{STAGING_SUFFIX}"))))
@@ -275,7 +275,7 @@ struct Multipart {
 }
 
 impl Upload for Multipart {
-    fn put_part(&mut self, bytes: Bytes) -> Pending<()> {
+    fn put_part(&mut self, bytes: Bytes) -> BucketFuture<()> {
         let part = self.upload.as_mut().expect("completing consumes it").put_part(bytes.into());
         let writer = Arc::clone(&self.writer);
         run(
@@ -285,7 +285,7 @@ impl Upload for Multipart {
         )
     }
 
-    fn complete(mut self: Box<Self>) -> Pending<()> {
+    fn complete(mut self: Box<Self>) -> BucketFuture<()> {
         run("write", &self.name.clone(), async move {
             self.upload.as_mut().expect("it is completed once").complete().await?;
             self.upload = None;

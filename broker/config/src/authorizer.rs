@@ -12,7 +12,7 @@ use std::collections::BTreeSet;
 
 use coord::config::ConfigResourceType;
 use coord::metadata::{BrokerRegistration, MetadataImage, MetadataRecord};
-use coord::security::{Principal, Rules};
+use coord::security::{AuthorizerConfig, Principal};
 use coord::types::BrokerId;
 use serde::{Deserialize, Serialize};
 
@@ -60,7 +60,7 @@ impl AuthorizerSettings {
     }
 
     /// The rules of `node`, which has these settings; `None` if ACLs are not enforced.
-    pub fn rules(&self, node: BrokerId, image: &MetadataImage) -> Option<Rules> {
+    pub fn rules(&self, node: BrokerId, image: &MetadataImage) -> Option<AuthorizerConfig> {
         if self.is_enabled {
             return Some(self.own_rules());
         }
@@ -74,26 +74,26 @@ impl AuthorizerSettings {
 
     /// The rules of a controller-only node that inherits none. Such a node must not give unrestricted access
     /// to a secured cluster.
-    pub fn controller_rules(&self, image: &MetadataImage) -> Option<Rules> {
+    pub fn controller_rules(&self, image: &MetadataImage) -> Option<AuthorizerConfig> {
         let must_deny = has_unknown_secured_broker(image)
             || (!self.is_explicitly_disabled && all_brokers_require_authentication(image));
         must_deny.then(|| self.deny_by_default())
     }
 
-    fn deny_by_default(&self) -> Rules {
-        Rules { allow_everyone_if_no_acl_found: false, ..self.own_rules() }
+    fn deny_by_default(&self) -> AuthorizerConfig {
+        AuthorizerConfig { allow_everyone_if_no_acl_found: false, ..self.own_rules() }
     }
 
-    fn own_rules(&self) -> Rules {
-        Rules {
+    fn own_rules(&self) -> AuthorizerConfig {
+        AuthorizerConfig {
             super_users: self.super_users.iter().filter_map(|name| Principal::parse(name)).collect(),
             allow_everyone_if_no_acl_found: self.allow_everyone_if_no_acl_found,
         }
     }
 }
 
-fn strictest(a: Rules, b: Rules) -> Rules {
-    Rules {
+fn strictest(a: AuthorizerConfig, b: AuthorizerConfig) -> AuthorizerConfig {
+    AuthorizerConfig {
         super_users: &a.super_users & &b.super_users,
         allow_everyone_if_no_acl_found: a.allow_everyone_if_no_acl_found && b.allow_everyone_if_no_acl_found,
     }
@@ -134,7 +134,7 @@ pub fn affects_rules(record: &MetadataRecord) -> bool {
 }
 
 /// The rules for clients of the node with this configuration; `None` if it does not enforce ACLs.
-pub fn effective_rules(config: &Config, image: &MetadataImage) -> Option<Rules> {
+pub fn effective_rules(config: &Config, image: &MetadataImage) -> Option<AuthorizerConfig> {
     let settings = AuthorizerSettings::from_config(config);
     let rules = settings.rules(BrokerId(config.node_id), image);
     if config.process_roles.broker() { rules } else { rules.or_else(|| settings.controller_rules(image)) }
@@ -162,7 +162,7 @@ fn all_brokers_require_authentication(image: &MetadataImage) -> bool {
 
 /// The rules for changes from other hosts on a controller-only node that has no broker to inherit security
 /// settings from yet; `None` on any other node.
-pub fn rules_before_first_broker(config: &Config, image: &MetadataImage) -> Option<Rules> {
+pub fn rules_before_first_broker(config: &Config, image: &MetadataImage) -> Option<AuthorizerConfig> {
     let is_waiting = !config.process_roles.broker()
         && config.authorizer_class_name == Authorizer::Auto
         && config.authorizer_rules().is_none()

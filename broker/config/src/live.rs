@@ -11,7 +11,7 @@ use coord::config::broker::DYNAMIC_CONFIGS;
 use coord::config::group::bounded::{BOUNDED, BoundedConfig};
 use coord::config::{ConfigResourceType, TopicDefaults};
 use coord::metadata::MetadataImage;
-use coord::security::Rules;
+use coord::security::AuthorizerConfig;
 use coord::security::mapping::SubjectMapping;
 
 use crate::Config;
@@ -37,7 +37,7 @@ pub struct LiveConfig {
     pub subject_mapping: SubjectMapping,
     /// The authorizer's rules, this node's own or inherited from the cluster's brokers; `None` if ACLs are
     /// not enforced.
-    pub authorizer: Option<Arc<Rules>>,
+    pub authorizer: Option<Arc<AuthorizerConfig>>,
 }
 
 impl LiveConfig {

@@ -33,7 +33,7 @@ struct Inner {
 pub struct Permit {
     permit: OwnedSemaphorePermit,
     /// Permits merged in from other budgets.
-    others: Vec<OwnedSemaphorePermit>,
+    foreign_permits: Vec<OwnedSemaphorePermit>,
     /// Held by the request that may exceed the budget; see [`Budget::acquire_more`].
     overdraft: Option<OwnedSemaphorePermit>,
 }
@@ -52,9 +52,9 @@ impl Permit {
         if Arc::ptr_eq(self.permit.semaphore(), other.permit.semaphore()) {
             self.permit.merge(other.permit);
         } else {
-            self.others.push(other.permit);
+            self.foreign_permits.push(other.permit);
         }
-        self.others.extend(other.others);
+        self.foreign_permits.extend(other.foreign_permits);
         self.overdraft = self.overdraft.take().or(other.overdraft);
     }
 
@@ -73,7 +73,7 @@ impl Permit {
 
 impl From<OwnedSemaphorePermit> for Permit {
     fn from(permit: OwnedSemaphorePermit) -> Self {
-        Permit { permit, others: Vec::new(), overdraft: None }
+        Permit { permit, foreign_permits: Vec::new(), overdraft: None }
     }
 }
 

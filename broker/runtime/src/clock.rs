@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::sync::{Mutex, OnceLock, PoisonError};
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
-use storage::clock::{ClockEvent, ClockGuard, MonotonicMs, ProvenWallClockMs, WallClockMs};
+use storage::clock::{ClockEvent, ClockGuard, MonotonicMs, ValidatedWallClockMs, WallClockMs};
 
 use crate::metrics::Samples;
 
@@ -50,9 +50,9 @@ pub struct DeletionClock {
 
 impl DeletionClock {
     /// Starts monitoring the clocks. `last_written` is the time of this broker's last write, if any.
-    pub fn new(proving_ms: i64, last_written: Option<SystemTime>) -> Self {
+    pub fn new(probation_ms: i64, last_written: Option<SystemTime>) -> Self {
         let guard =
-            ClockGuard::new(proving_ms, last_written.map(since_epoch), wall_clock_ms(), since_boot_ms());
+            ClockGuard::new(probation_ms, last_written.map(since_epoch), wall_clock_ms(), since_boot_ms());
         let downtime_ms = guard.pending_jump_ms();
         if downtime_ms != 0 {
             broker_log::info!(
@@ -71,10 +71,10 @@ impl DeletionClock {
     }
 
     /// Samples the clocks and returns the time to use for deletion. Must be called every second.
-    pub fn tick(&self) -> ProvenWallClockMs {
+    pub fn tick(&self) -> ValidatedWallClockMs {
         let mut guard = self.guard.lock().unwrap_or_else(PoisonError::into_inner);
-        let (proven_ms, event) = guard.observe(wall_clock_ms(), since_boot_ms());
-        self.latest_ms.store(proven_ms.0, Ordering::Relaxed);
+        let (validated_ms, event) = guard.observe(wall_clock_ms(), since_boot_ms());
+        self.latest_ms.store(validated_ms.0, Ordering::Relaxed);
         match event {
             None => {}
             Some(ClockEvent::Jumped(ahead_ms)) => {
@@ -92,16 +92,16 @@ impl DeletionClock {
                 broker_log::info!("the wall clock has run steadily; resuming time-based deletion");
             }
         }
-        proven_ms
+        validated_ms
     }
 
     /// The result of the most recent `tick`.
-    pub fn latest_ms(&self) -> ProvenWallClockMs {
-        ProvenWallClockMs(self.latest_ms.load(Ordering::Relaxed))
+    pub fn latest_ms(&self) -> ValidatedWallClockMs {
+        ValidatedWallClockMs(self.latest_ms.load(Ordering::Relaxed))
     }
 
     /// Returns the time to use for deletion, or `None` while a clock jump is unconfirmed.
-    pub fn stable_now_ms(&self) -> Option<ProvenWallClockMs> {
+    pub fn stable_now_ms(&self) -> Option<ValidatedWallClockMs> {
         let now_ms = self.tick();
         (self.unconfirmed_jump_ms() == 0).then_some(now_ms)
     }

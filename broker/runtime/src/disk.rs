@@ -13,21 +13,24 @@ use futures::future::LocalBoxFuture;
 use glommio::io::DmaFile;
 use storage::disk::{DirectDisk, DiskObserver, DiskResult, FileAccess, FileRing, IoBuf};
 
-use crate::guard::Pulse;
 use crate::reactor::event_loop::{self, EventLoop, with_glommio};
+use crate::watchdog::ProgressSignal;
 
 /// Opens the disk for `data_dir` on this thread's executor; see [`DirectDisk::new`].
 pub async fn open(
     data_dir: &Path,
     max_free_buffer_bytes: usize,
     access: FileAccess,
-    pulse: &Arc<Pulse>,
+    progress_signal: &Arc<ProgressSignal>,
 ) -> DiskResult<DirectDisk> {
     if !uses_glommio(access) {
         return DirectDisk::on_threads(data_dir, max_free_buffer_bytes, access).await;
     }
     let disk = with_glommio(DirectDisk::new(data_dir, max_free_buffer_bytes)).await?;
-    let shard = Rc::new(ShardDisk { event_loop: event_loop::current(), pulse: Arc::clone(pulse) });
+    let shard = Rc::new(ShardDisk {
+        event_loop: event_loop::current(),
+        progress_signal: Arc::clone(progress_signal),
+    });
     Ok(disk.with_observer(shard.clone()).with_ring(shard))
 }
 
@@ -38,14 +41,14 @@ pub fn uses_glommio(access: FileAccess) -> bool {
 
 struct ShardDisk {
     event_loop: Rc<EventLoop>,
-    pulse: Arc<Pulse>,
+    progress_signal: Arc<ProgressSignal>,
 }
 
 impl ShardDisk {
     async fn track<T>(&self, operation: impl Future<Output = T>) -> T {
-        let _work = self.pulse.begin_work();
+        let _work = self.progress_signal.begin_work();
         let outcome = operation.await;
-        self.pulse.record_progress();
+        self.progress_signal.record_progress();
         outcome
     }
 }
@@ -53,13 +56,13 @@ impl ShardDisk {
 impl DiskObserver for ShardDisk {
     fn on_start(&self) {
         self.event_loop.glommio_operation_started();
-        self.pulse.work_started();
+        self.progress_signal.work_started();
     }
 
     fn on_finish(&self) {
         self.event_loop.glommio_operation_finished();
-        self.pulse.record_progress();
-        self.pulse.work_finished();
+        self.progress_signal.record_progress();
+        self.progress_signal.work_finished();
     }
 }
 

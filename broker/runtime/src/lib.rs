@@ -24,7 +24,6 @@ pub mod cores;
 pub mod descriptors;
 pub mod disk;
 mod executor;
-mod guard;
 mod inbox;
 mod interrupt;
 mod launch;
@@ -42,19 +41,20 @@ mod tcp;
 #[cfg(test)]
 mod tests;
 pub mod uring;
+mod watchdog;
 
 use uuid::Uuid;
 
 pub use allocator::Allocator;
 pub use background::Background;
 pub use executor::{EventLoopKind, ExecutorOptions, block_on, spawn_executor};
-pub use guard::InFlight;
-pub use guard::{LivenessGuard, Pulse};
 pub use launch::ExecutorThread;
 pub use reactor::timer::Timer;
 pub use recent::RecentMap;
 pub use task::{join_all, sleep, spawn, spawn_boxed, spawn_task, timeout, wait_for_next_poll, yield_now};
 pub use tcp::{TcpListener, TcpStream};
+pub use watchdog::InFlight;
+pub use watchdog::{ProgressSignal, ShardWatchdog};
 
 /// Makes every panic abort the process, so that no shard outlives a broken invariant on another. Call it at
 /// the start of `main`.

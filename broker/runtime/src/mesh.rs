@@ -24,8 +24,8 @@ use std::task::{Context, Poll, Waker};
 use futures::future::{Either, LocalBoxFuture};
 use tokio::sync::oneshot;
 
-use crate::guard::Pulse;
 use crate::placement::ShardId;
+use crate::watchdog::ProgressSignal;
 
 /// The number of calls in flight to one shard at which the calling shard stops reading requests from sockets.
 pub const IN_FLIGHT_MAX: usize = 4096;
@@ -39,7 +39,7 @@ type Message<S> = Box<dyn FnOnce(&Rc<S>) + Send>;
 struct Inbox<S> {
     queues: Vec<Mutex<VecDeque<Message<S>>>>,
     /// Holds the inbox signal, which a sender raises after queuing and the receiver clears before draining.
-    pulse: Arc<Pulse>,
+    progress_signal: Arc<ProgressSignal>,
 }
 
 impl<S> Inbox<S> {
@@ -49,7 +49,7 @@ impl<S> Inbox<S> {
 
     fn push_to(&self, queue: usize, message: Message<S>) {
         self.queues[queue].lock().expect("no panic while locked").push_back(message);
-        self.pulse.inbox().raise();
+        self.progress_signal.inbox().raise();
     }
 }
 
@@ -96,13 +96,13 @@ pub struct MeshStats {
 }
 
 /// Creates a mesh. Element `n` of the result and of `progress_signals` belongs to shard `n`.
-pub fn mesh<S>(pulses: &[Arc<Pulse>]) -> Vec<MeshBuilder<S>> {
-    let shards = pulses.len();
-    let inbox = |pulse: &Arc<Pulse>| Inbox {
+pub fn mesh<S>(progress_signals: &[Arc<ProgressSignal>]) -> Vec<MeshBuilder<S>> {
+    let shards = progress_signals.len();
+    let inbox = |progress_signal: &Arc<ProgressSignal>| Inbox {
         queues: (0..=shards).map(|_| Mutex::new(VecDeque::new())).collect(),
-        pulse: pulse.clone(),
+        progress_signal: progress_signal.clone(),
     };
-    let inboxes: Arc<[Inbox<S>]> = pulses.iter().map(inbox).collect();
+    let inboxes: Arc<[Inbox<S>]> = progress_signals.iter().map(inbox).collect();
     (0..shards).map(|id| MeshBuilder { id: ShardId(id), inboxes: inboxes.clone() }).collect()
 }
 
@@ -182,7 +182,7 @@ impl<S: HasMesh> Mesh<S> {
         increment_by(&self.in_flight[target.0], 1);
         let (sender, receiver) = oneshot::channel();
         // The shard watchdog counts the call as work until the response is consumed.
-        let work = self.pulse().begin_work();
+        let work = self.progress_signal().begin_work();
         let response = async move {
             let _work = work;
             receive(receiver).await
@@ -221,8 +221,8 @@ impl<S: HasMesh> Mesh<S> {
         call_each(self.shards(), f, |target, f| self.call(target, f)).await
     }
 
-    fn pulse(&self) -> &Arc<Pulse> {
-        &self.inboxes[self.id.0].pulse
+    fn progress_signal(&self) -> &Arc<ProgressSignal> {
+        &self.inboxes[self.id.0].progress_signal
     }
 
     fn on_response(&self, target: ShardId) {
@@ -259,8 +259,8 @@ impl<S: HasMesh> Mesh<S> {
     /// Waits for messages and handles the queued ones, yielding after every [`BATCH_MAX`].
     async fn drain_inbox(&self, state: &Rc<S>) {
         let inbox = &self.inboxes[self.id.0];
-        inbox.pulse.inbox().raised().await;
-        inbox.pulse.record_progress();
+        inbox.progress_signal.inbox().raised().await;
+        inbox.progress_signal.record_progress();
         increment(&self.counters.wakes);
         let mut handled = 0;
         for queue in &inbox.queues {
@@ -275,7 +275,7 @@ impl<S: HasMesh> Mesh<S> {
                 handled += 1;
                 if handled % BATCH_MAX == 0 {
                     // Messages may remain, and the shard watchdog must see them as pending.
-                    inbox.pulse.inbox().raise();
+                    inbox.progress_signal.inbox().raise();
                     crate::yield_now().await;
                 }
             }
@@ -304,7 +304,7 @@ impl<R: Send + 'static> Caller<R> {
     fn respond<S: HasMesh + 'static>(self, state: &Rc<S>, future: LocalBoxFuture<'static, R>) {
         let Caller { origin, sender } = self;
         // The shard watchdog counts the call as work until the response is sent.
-        let work = state.mesh().pulse().begin_work();
+        let work = state.mesh().progress_signal().begin_work();
         let state = Rc::clone(state);
         run_eagerly(future, move |output| {
             let responder = state.mesh().id;
@@ -366,7 +366,7 @@ mod tests {
     use std::future::poll_fn;
 
     use super::*;
-    use crate::{LivenessGuard, join_all, spawn_executor};
+    use crate::{ShardWatchdog, join_all, spawn_executor};
 
     struct State {
         mesh: Mesh<State>,
@@ -385,15 +385,15 @@ mod tests {
         F: FnOnce(Rc<State>) -> Fut + Send + 'static,
         Fut: Future<Output = ()> + 'static,
     {
-        let pulses: Vec<Arc<Pulse>> = (0..shards).map(|_| Arc::default()).collect();
+        let progress_signals: Vec<Arc<ProgressSignal>> = (0..shards).map(|_| Arc::default()).collect();
         // glommio occasionally loses a wakeup on a loaded machine.
-        let guard = LivenessGuard::start(pulses.clone()).expect("a thread");
-        let mut builders = mesh::<State>(&pulses).into_iter();
+        let watchdog = ShardWatchdog::start(progress_signals.clone()).expect("a thread");
+        let mut builders = mesh::<State>(&progress_signals).into_iter();
         let first = builders.next().expect("at least one shard");
         let start = |builder: MeshBuilder<State>| {
             let state = Rc::new(State { mesh: builder.build(), seen: RefCell::default() });
             state.mesh.attach(&state);
-            crate::spawn(state.mesh.pulse().clone().run());
+            crate::spawn(state.mesh.progress_signal().clone().run());
             crate::spawn(state.mesh.run());
             state
         };
@@ -411,8 +411,11 @@ mod tests {
         let test_thread = spawn_executor(Default::default(), move || async move { test(start(first)).await });
         test_thread.expect("an executor").join().expect("the test passes");
         stop.send_replace(true);
-        println!("watchdog: {} wakes", pulses.iter().map(|pulse| pulse.guard_wakes()).sum::<u64>());
-        drop(guard);
+        println!(
+            "watchdog: {} wakes",
+            progress_signals.iter().map(|progress_signal| progress_signal.watchdog_wakes()).sum::<u64>()
+        );
+        drop(watchdog);
         others.into_iter().for_each(|other| other.join().expect("a clean exit"));
     }
 

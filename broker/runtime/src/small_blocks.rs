@@ -44,7 +44,8 @@ impl SizeClass {
     /// The layout to request from malloc.
     #[inline]
     pub(crate) fn layout(self) -> Layout {
-        Layout::from_size_align(self.0 * STEP_BYTES - HEADER_BYTES, STEP_BYTES).expect("a size class has a valid layout")
+        Layout::from_size_align(self.0 * STEP_BYTES - HEADER_BYTES, STEP_BYTES)
+            .expect("a size class has a valid layout")
     }
 
     /// Takes a block from this thread's cache.

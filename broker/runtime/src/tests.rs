@@ -13,8 +13,8 @@ use futures::{AsyncReadExt, AsyncWriteExt, FutureExt};
 use storage::disk::{BLOCK, Disk, DiskFile, FileAccess, OpenMode};
 use tokio::sync::mpsc;
 
-use crate::guard::{LivenessGuard, Pulse};
 use crate::reactor::event_loop::with_glommio;
+use crate::watchdog::{ProgressSignal, ShardWatchdog};
 use crate::{EventLoopKind, ExecutorOptions, TcpStream, Timer, spawn_executor, timeout, yield_now};
 
 /// The timeout that turns a hang into a failure. No passing test reaches it.
@@ -33,54 +33,54 @@ fn wait_until(limit: Duration, mut condition: impl FnMut() -> bool) -> bool {
 }
 
 #[test]
-fn the_guard_wakes_a_shard_that_parks_with_ready_tasks() {
+fn the_watchdog_wakes_a_shard_that_parks_with_ready_tasks() {
     // Hazard: with a short preemption timer glommio parks although a task is ready, often within
     // milliseconds.
-    let pulse: Arc<Pulse> = Arc::default();
+    let signal: Arc<ProgressSignal> = Arc::default();
     let stop = Arc::new(std::sync::atomic::AtomicBool::new(false));
     let options = ExecutorOptions { preempt_timer: Duration::from_micros(50), ..Default::default() };
     let executor = spawn_executor(options, {
-        let (pulse, stop) = (pulse.clone(), stop.clone());
+        let (signal, stop) = (signal.clone(), stop.clone());
         move || async move {
-            crate::spawn(pulse.clone().run());
-            let _work = pulse.begin_work();
+            crate::spawn(signal.clone().run());
+            let _work = signal.begin_work();
             while !stop.load(std::sync::atomic::Ordering::Relaxed) {
-                pulse.record_progress();
+                signal.record_progress();
                 with_glommio(Timer::after(Duration::from_micros(20))).await;
             }
         }
     });
     let executor = executor.expect("an executor");
-    let mut last = (pulse.progress(), Instant::now());
+    let mut last = (signal.progress(), Instant::now());
     let is_stalled = wait_until(Duration::from_secs(4), || {
-        if pulse.progress() != last.0 {
-            last = (pulse.progress(), Instant::now());
+        if signal.progress() != last.0 {
+            last = (signal.progress(), Instant::now());
         }
         last.0 > 0 && last.1.elapsed() > Duration::from_millis(300)
     });
-    println!("without the watchdog: stalled = {is_stalled} after {} iterations", pulse.progress());
+    println!("without the watchdog: stalled = {is_stalled} after {} iterations", signal.progress());
     // With the watchdog, the shard makes progress whether or not it has stalled.
-    let _guard = LivenessGuard::start(vec![pulse.clone()]).expect("a thread");
-    let target = pulse.progress() + 1000;
-    assert!(wait_until(DEADLINE, || pulse.progress() >= target));
+    let _watchdog = ShardWatchdog::start(vec![signal.clone()]).expect("a thread");
+    let target = signal.progress() + 1000;
+    assert!(wait_until(DEADLINE, || signal.progress() >= target));
     stop.store(true, std::sync::atomic::Ordering::Relaxed);
     executor.join().expect("a clean exit");
-    println!("with it: {} wakes, {} of them rescues", pulse.guard_wakes(), pulse.guard_rescues());
+    println!("with it: {} wakes, {} of them rescues", signal.watchdog_wakes(), signal.watchdog_rescues());
 }
 
 #[test]
-fn the_guard_wakes_a_shard_that_parks_during_disk_operations() {
+fn the_watchdog_wakes_a_shard_that_parks_during_disk_operations() {
     // Hazard: glommio parks with a completion pending, which would stall a recovery forever.
     let dir = tempfile::tempdir().expect("a directory");
     let path = dir.path().to_owned();
-    let pulse: Arc<Pulse> = Arc::default();
-    let _guard = LivenessGuard::start(vec![pulse.clone()]).expect("a thread");
+    let signal: Arc<ProgressSignal> = Arc::default();
+    let _watchdog = ShardWatchdog::start(vec![signal.clone()]).expect("a thread");
     let options = ExecutorOptions { preempt_timer: Duration::from_micros(50), ..Default::default() };
     let executor = spawn_executor(options, {
-        let pulse = pulse.clone();
+        let signal = signal.clone();
         move || async move {
-            crate::spawn(pulse.clone().run());
-            let disk = crate::disk::open(&path, 1 << 20, FileAccess::Direct, &pulse).await.expect("a disk");
+            crate::spawn(signal.clone().run());
+            let disk = crate::disk::open(&path, 1 << 20, FileAccess::Direct, &signal).await.expect("a disk");
             let file = disk.open(&path.join("file"), OpenMode::CREATE_NEW).await.expect("created");
             let block = disk.alloc(BLOCK).freeze();
             for index in 0..200 {
@@ -91,36 +91,36 @@ fn the_guard_wakes_a_shard_that_parks_during_disk_operations() {
         }
     });
     executor.expect("an executor").join().expect("a clean exit");
-    println!("{} wakes, {} of them rescues", pulse.guard_wakes(), pulse.guard_rescues());
-    assert_eq!(pulse.in_flight(), 0, "nothing is in progress any more");
+    println!("{} wakes, {} of them rescues", signal.watchdog_wakes(), signal.watchdog_rescues());
+    assert_eq!(signal.in_flight(), 0, "nothing is in progress any more");
     // 400 writes and extensions, plus the open and the close. The probe's operations are not counted.
-    assert_eq!(pulse.progress(), 402);
+    assert_eq!(signal.progress(), 402);
 }
 
 #[test]
-fn an_idle_executor_is_woken_by_a_ping_but_not_by_the_guard() {
-    let pulse: Arc<Pulse> = Arc::default();
-    let guard = LivenessGuard::start(vec![pulse.clone()]).expect("a thread");
+fn an_idle_executor_is_woken_by_a_ping_but_not_by_the_watchdog() {
+    let signal: Arc<ProgressSignal> = Arc::default();
+    let watchdog = ShardWatchdog::start(vec![signal.clone()]).expect("a thread");
     let (stop, stopped) = tokio::sync::oneshot::channel::<()>();
     let executor = spawn_executor(ExecutorOptions::default(), {
-        let pulse = pulse.clone();
+        let signal = signal.clone();
         move || async move {
-            crate::spawn(pulse.run());
+            crate::spawn(signal.run());
             let _ = stopped.await;
         }
     });
-    assert!(wait_until(DEADLINE, || pulse.pongs() == 1));
+    assert!(wait_until(DEADLINE, || signal.pongs() == 1));
     // A ping can be lost like any wakeup, so it is retried.
     let responded = wait_until(DEADLINE, || {
-        pulse.ping();
-        pulse.pongs() >= 2
+        signal.ping();
+        signal.pongs() >= 2
     });
     assert!(responded);
-    assert_eq!(pulse.guard_wakes(), 0);
-    let _work = pulse.begin_work();
+    assert_eq!(signal.watchdog_wakes(), 0);
+    let _work = signal.begin_work();
     drop(stop);
     executor.expect("an executor").join().expect("a clean exit");
-    drop(guard);
+    drop(watchdog);
 }
 
 /// Whether glommio considers the file pollable, which it exposes only in its debug output.

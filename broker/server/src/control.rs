@@ -65,7 +65,7 @@ impl ControlPlane for Control {
         });
     }
 
-    fn znode_server_info(&self, shard: &Shard, addressee: TargetServer) -> ServerInfo {
-        words::server_info(shard, addressee)
+    fn znode_server_info(&self, shard: &Shard, target: TargetServer) -> ServerInfo {
+        words::server_info(shard, target)
     }
 }

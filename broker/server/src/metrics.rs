@@ -31,7 +31,7 @@ pub fn snapshot(shard: &Rc<Shard>) -> LocalBoxFuture<'static, MetricsSnapshot> {
         }
         if config.group_metrics_max > 0 {
             let (lags, deleted) =
-                futures::future::join(lag::shard_lags(&shard), lag::deleted_unfinished(&shard)).await;
+                futures::future::join(lag::shard_lags(&shard), lag::deleted_unconsumed(&shard)).await;
             collected.lags = lags;
             for ((group, topic), count) in deleted.iter().take(config.group_metrics_max as usize) {
                 let help = "Deleted offsets that the share group has neither finished nor skipped yet.";
@@ -83,9 +83,9 @@ fn collect(shard: &Rc<Shard>, samples: &mut Samples) {
         );
         shard.broker.clock.collect(samples);
         shard.token_keys.collect(samples);
-        let census =
+        let partition_stats =
             broker_partition_stats(&shard.image(), shard.broker_id(), &shard.live_config().topic_defaults);
-        replication::metrics::collect_census(&census, samples);
+        replication::metrics::collect_partition_stats(&partition_stats, samples);
     }
     broker_engine::controller::metrics::collect(shard, samples);
     shard.replication.replicas.counters.collect(samples);
@@ -117,7 +117,7 @@ fn collect(shard: &Rc<Shard>, samples: &mut Samples) {
         "broker_mesh_wakes_sent_total",
         "Calls and responses that had to wake a sleeping shard, by the shard that was woken.",
         &labels,
-        shard.pulse.inbox().wakes(),
+        shard.progress_signal.inbox().wakes(),
     );
     samples.gauge(
         "broker_mesh_calls_in_flight",
@@ -147,7 +147,7 @@ fn collect(shard: &Rc<Shard>, samples: &mut Samples) {
         "broker_requests_in_flight",
         "Requests, cross-shard calls and disk operations in progress.",
         &labels,
-        shard.pulse.in_flight() as f64,
+        shard.progress_signal.in_flight() as f64,
     );
     let backend = [
         ("event_loop", broker_runtime::EventLoopKind::current().name()),
@@ -159,17 +159,22 @@ fn collect(shard: &Rc<Shard>, samples: &mut Samples) {
         &[&labels[..], &backend].concat(),
         1.0,
     );
-    samples.counter("broker_turns_total", "Times a connection's task ran.", &labels, shard.pulse.progress());
+    samples.counter(
+        "broker_turns_total",
+        "Times a connection's task ran.",
+        &labels,
+        shard.progress_signal.progress(),
+    );
     samples.counter(
         "broker_guard_wakes_total",
         "Wakeups by the shard watchdog.",
         &labels,
-        shard.pulse.guard_wakes(),
+        shard.progress_signal.watchdog_wakes(),
     );
     samples.counter(
         "broker_guard_rescues_total",
         "Wakeups by the shard watchdog after which stalled work resumed.",
         &labels,
-        shard.pulse.guard_rescues(),
+        shard.progress_signal.watchdog_rescues(),
     );
 }

@@ -57,7 +57,7 @@ pub type Hook = Box<dyn FnOnce(Rc<Shard>) -> LocalBoxFuture<'static, ()> + Send>
 /// The inputs of one shard, which are sent to its thread.
 pub struct ShardTask {
     /// This shard's endpoint of the mesh.
-    pub seed: MeshBuilder<Shard>,
+    pub mesh_builder: MeshBuilder<Shard>,
     /// The state that all shards share.
     pub info: Arc<BrokerInfo>,
     /// The keys that verify OAUTHBEARER tokens.
@@ -84,7 +84,7 @@ pub struct ShardTask {
     pub per_ip: Option<Arc<PerIpLimits>>,
     /// Fails startup if the cluster has ACLs but no authorizer. The authorizer is off by default, which must
     /// not expose a secured cluster.
-    pub forbids_acls: bool,
+    pub rejects_unenforced_acls: bool,
     /// Runs in the background once the shard listens.
     pub on_listening: Option<Hook>,
     /// Completes before the shard reports `Phase::Serving`.
@@ -98,7 +98,7 @@ pub struct ShardTask {
 impl ShardTask {
     /// Runs the shard through all phases.
     pub fn run(self) -> LocalBoxFuture<'static, ()> {
-        let (id, events) = (self.seed.id(), self.events.clone());
+        let (id, events) = (self.mesh_builder.id(), self.events.clone());
         Box::pin(async move {
             let _ = match self.run_phases().await {
                 Ok(()) => Ok(()),
@@ -112,11 +112,11 @@ impl ShardTask {
 
     async fn run_phases(mut self) -> Result<(), Error> {
         let info = self.info.clone();
-        let id = self.seed.id();
-        let pulse = info.pulses[id.0].clone();
-        runtime::spawn(pulse.clone().run());
+        let id = self.mesh_builder.id();
+        let progress_signal = info.progress_signals[id.0].clone();
+        runtime::spawn(progress_signal.clone().run());
         // Startup and shutdown count as in-flight work, so that the watchdog wakes the shard if they stall.
-        let starting = pulse.begin_work();
+        let starting = progress_signal.begin_work();
         // Probe all directories, because a shard also writes to the others when it moves a replica.
         for path in info.data_dirs.paths().filter(|_| runtime::disk::uses_glommio(info.file_access)) {
             let probed = runtime::probe::disable_polled_io(path, id.0).await;
@@ -134,11 +134,17 @@ impl ShardTask {
             schemas: Default::default(),
             metrics_subscriptions: RefCell::default(),
             znode_relays: Default::default(),
-            mesh: self.seed.build(),
-            cluster: Cluster::new(info.cluster.clone(), id, request_bytes_max, budget.clone(), pulse.clone()),
+            mesh: self.mesh_builder.build(),
+            cluster: Cluster::new(
+                info.cluster.clone(),
+                id,
+                request_bytes_max,
+                budget.clone(),
+                progress_signal.clone(),
+            ),
             budget,
             metrics: ShardMetrics::default(),
-            pulse: pulse.clone(),
+            progress_signal: progress_signal.clone(),
             background: self.background,
             net: OnceCell::new(),
             metadata: ShardMetadata::new(ControllerConfig::new(&info)),
@@ -174,7 +180,7 @@ impl ShardTask {
             listening.map_err(|error| Error::system("cannot listen for cluster nodes", error))?;
         }
         load(&shard).await?;
-        if self.forbids_acls
+        if self.rejects_unenforced_acls
             && shard.live_config().authorizer.is_none()
             && !shard.image().security().acls.is_empty()
         {
@@ -268,7 +274,7 @@ impl ShardTask {
         report_phase(Phase::ControlledShutdown);
 
         wait_for_phase(&mut self.phases, Phase::Draining).await;
-        let _stopping = pulse.begin_work();
+        let _stopping = progress_signal.begin_work();
         acceptors.iter().for_each(ListenerHandle::stop);
         shard.znodes.stop_listening();
         shard.is_draining.send_replace(true);
@@ -291,7 +297,8 @@ async fn load(shard: &Rc<Shard>) -> Result<(), Error> {
     let info = &shard.broker;
     let path = info.data_dirs.path(shard.directory());
     let disk =
-        runtime::disk::open(path, info.shard_free_buffer_bytes(), info.file_access, &shard.pulse).await;
+        runtime::disk::open(path, info.shard_free_buffer_bytes(), info.file_access, &shard.progress_signal)
+            .await;
     let disk = disk.map_err(|error| Error::Other(error.to_string()))?;
     controller::start::load(shard, disk.clone()).await?;
     shard.open_logs(disk).await?;
@@ -336,7 +343,7 @@ fn open_net(shard: &Rc<Shard>, connection_count: Arc<AtomicUsize>) -> Rc<Net> {
         shard.id,
         ConnectionLimits::from(&shard.live_config().config),
         shard.budget.clone(),
-        shard.pulse.clone(),
+        shard.progress_signal.clone(),
         connection_count,
         services,
     );

@@ -49,7 +49,7 @@ pub(super) fn open(config: &Config) -> Result<(Locks, DataDirs), Error> {
     let extras: Vec<PathBuf> = config.extra_data_dirs.0.iter().map(|path| normalize(path)).collect();
     let mut dirs = DataDirs::new(primary.clone(), config.cordoned_paths());
     if DirectoryMarker::exists_in(primary) {
-        return Err(unsuitable(
+        return Err(unusable_dir_error(
             primary,
             "is one of a node's extra_data_dirs; data_dir, or the first entry of log.dirs, must be the directory with metadata.log",
         ));
@@ -62,7 +62,7 @@ pub(super) fn open(config: &Config) -> Result<(Locks, DataDirs), Error> {
             "does not list {}, which has data; mount the right disk, or empty all data directories to start as a new node",
             marked.display()
         );
-        return Err(unsuitable(primary, &problem));
+        return Err(unusable_dir_error(primary, &problem));
     }
     let mut locks = vec![data_dir::open(primary).map_err(|error| Error::Other(error.to_string()))?];
     let mut list = match read_list(primary)? {
@@ -167,10 +167,10 @@ fn read_markers(
             continue;
         };
         if marker.node != list.node {
-            return Err(unsuitable(path, "belongs to another node"));
+            return Err(unusable_dir_error(path, "belongs to another node"));
         }
         if found.iter().flatten().any(|other| other.id == marker.id) {
-            return Err(unsuitable(path, "is a copy of another data directory"));
+            return Err(unusable_dir_error(path, "is a copy of another data directory"));
         }
         let listed = entry(list, marker.id, path);
         listed.path.clone_from(path);
@@ -178,7 +178,7 @@ fn read_markers(
             DirectoryState::Active => Some(marker),
             DirectoryState::Failed => None,
             DirectoryState::Replaced => {
-                return Err(unsuitable(
+                return Err(unusable_dir_error(
                     path,
                     "was replaced, so its data is outdated; empty it, or remove it from the configuration",
                 ));
@@ -207,7 +207,7 @@ fn entry<'l>(list: &'l mut DirectoryList, id: Uuid, path: &Path) -> &'l mut List
 fn set_up(list: &mut DirectoryList, path: &Path) -> Result<DirectoryMarker, Error> {
     let _lock = match ["metadata.log", "shards", "topics"].iter().any(|name| path.join(name).exists()) {
         true => {
-            return Err(unsuitable(
+            return Err(unusable_dir_error(
                 path,
                 "has data that does not belong to this node; an added directory must be empty",
             ));
@@ -288,11 +288,11 @@ fn read_list(primary: &Path) -> Result<Option<DirectoryList>, Error> {
     match DirectoryList::read(primary) {
         // The directory itself is unusable, which is reported when it is opened.
         Err(_) if !primary.join(LIST_FILE).exists() => Ok(None),
-        read => read.map_err(|error| unsuitable(primary, &format!("cannot be opened: {error}"))),
+        read => read.map_err(|error| unusable_dir_error(primary, &format!("cannot be opened: {error}"))),
     }
 }
 
-fn unsuitable(path: &Path, problem: &str) -> Error {
+fn unusable_dir_error(path: &Path, problem: &str) -> Error {
     Error::Other(format!("the data directory {} {problem}", path.display()))
 }
 

@@ -18,11 +18,11 @@ const RETRY_BACKOFF: Duration = Duration::from_secs(1);
 /// in the background.
 pub(super) async fn create(shard: &Rc<Shard>) {
     for topic in shard.config().create_topics.0.iter().filter(|_| shard.config().process_roles.broker()) {
-        let Err(reason) = attempt(shard, topic).await else { continue };
+        let Err(reason) = try_create(shard, topic).await else { continue };
         broker_log::warn!(topic = topic.name, reason, "cannot create a topic of create_topics yet; retrying");
         let (shard, topic) = (Rc::clone(shard), topic.clone());
         runtime::spawn(async move {
-            while !*shard.is_draining.borrow() && attempt(&shard, &topic).await.is_err() {
+            while !*shard.is_draining.borrow() && try_create(&shard, &topic).await.is_err() {
                 runtime::sleep(RETRY_BACKOFF).await;
             }
         });
@@ -30,7 +30,7 @@ pub(super) async fn create(shard: &Rc<Shard>) {
 }
 
 /// Creates a topic unless it exists. Returns an error only if a retry may succeed.
-async fn attempt(shard: &Rc<Shard>, topic: &InitialTopic) -> Result<(), String> {
+async fn try_create(shard: &Rc<Shard>, topic: &InitialTopic) -> Result<(), String> {
     if shard.image().topic(&topic.name).is_some() {
         return Ok(());
     }

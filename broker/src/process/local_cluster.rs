@@ -45,7 +45,7 @@ const LOGGER: &str = "broker::process::neighbours";
 const SECRET: &str = "secret";
 const MEMBERS: &str = "members";
 /// The subdirectory of the data directory that holds this member's copy of the shared files.
-const COPY: &str = "neighbours";
+const COPY_DIR: &str = "neighbours";
 /// The file in that subdirectory that stores the chroot with which the cluster was formed.
 const CHROOT: &str = "chroot";
 /// A marker in a chroot's directory: its cluster was formed by release 0.2.0, at the root.
@@ -88,7 +88,7 @@ pub fn join(config: &mut Config, port: u16, chroot: &str) -> Result<Option<Local
     if !can_join(config) {
         return Ok(None);
     }
-    let copy_dir = config.data_dir.join(COPY);
+    let copy_dir = config.data_dir.join(COPY_DIR);
     // SAFETY: the call has no arguments and always succeeds.
     let user = unsafe { libc::getuid() };
     let shared_dir = std::env::temp_dir().join(format!("broker-neighbours-{user}")).join(port.to_string());
@@ -102,7 +102,7 @@ pub fn join(config: &mut Config, port: u16, chroot: &str) -> Result<Option<Local
     let mut cluster =
         LocalCluster { shared_dir, copy_dir, id: config.node_id, chroot, ..LocalCluster::default() };
     let joined = cluster.update(|members| {
-        let running = cluster.announce(&config.data_dir)?;
+        let running = cluster.register_running(&config.data_dir)?;
         if !members.iter().any(|member| member.id == config.node_id) {
             let address = HostPort { host: Ipv4Addr::LOCALHOST.to_string(), port: free_port(members)? };
             let is_voter = members.is_empty();
@@ -173,7 +173,7 @@ fn is_in_use(shared_dir: &Path, members: &[Member]) -> bool {
         Ok(file) => {
             file.try_lock_shared().is_err()
                 || io::read_to_string(file)
-                    .is_ok_and(|dir| has_secret(shared_dir, &Path::new(&dir).join(COPY).join(SECRET)))
+                    .is_ok_and(|dir| has_secret(shared_dir, &Path::new(&dir).join(COPY_DIR).join(SECRET)))
         }
         // Release 0.2.0 has no such file.
         Err(_) => TcpListener::bind((Ipv4Addr::LOCALHOST, member.address.port)).is_err(),
@@ -197,7 +197,7 @@ pub fn preview(config: &mut Config, port: u16, chroot: &str) -> Result<(), Strin
 
 fn can_join(config: &Config) -> bool {
     let is_new = identity::read(&config.data_dir).ok().flatten().is_none();
-    let is_member = config.data_dir.join(COPY).exists();
+    let is_member = config.data_dir.join(COPY_DIR).exists();
     (is_member || is_new && !config.cluster_standalone)
         && !config.is_clustered()
         && config.process_roles == ProcessRoles::default()
@@ -288,7 +288,7 @@ impl LocalCluster {
     }
 
     /// Records this member's data directory. The lock on the returned file marks the member as running.
-    fn announce(&self, data_dir: &Path) -> io::Result<File> {
+    fn register_running(&self, data_dir: &Path) -> io::Result<File> {
         let mut file = OpenOptions::new()
             .append(true)
             .create(true)
@@ -401,7 +401,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_stored_port_is_never_an_ephemeral_one_or_that_of_a_stopped_member() {
+    fn the_chosen_port_is_neither_ephemeral_nor_assigned_to_a_stopped_member() {
         let member =
             |port| Member { id: 0, address: HostPort { host: String::new(), port }, is_voter: false };
         let stopped: Vec<_> = PORTS.skip(100).map(member).collect();
@@ -413,7 +413,7 @@ mod tests {
         let temp = tempfile::tempdir().unwrap();
         let cluster = |id: i32| LocalCluster {
             shared_dir: temp.path().join("shared"),
-            copy_dir: temp.path().join(format!("data-{id}")).join(COPY),
+            copy_dir: temp.path().join(format!("data-{id}")).join(COPY_DIR),
             id,
             ..LocalCluster::default()
         };
@@ -429,7 +429,7 @@ mod tests {
             ensure_private_dir(&temp.path().join("shared"), fs::metadata(temp.path()).unwrap().uid())
                 .unwrap();
             let update = |members: &mut Vec<Member>| {
-                cluster(id).announce(&data)?;
+                cluster(id).register_running(&data)?;
                 if !members.iter().any(|member| member.id == id) {
                     let address = HostPort { host: "127.0.0.1".into(), port: 9_000 + id as u16 };
                     members.push(Member { id, address, is_voter: members.is_empty() });

@@ -28,7 +28,7 @@ const RETRY_BACKOFF: Duration = Duration::from_secs(1);
 
 /// One line, with its password hashed.
 pub(super) struct PendingUser {
-    replaces: bool,
+    replaces_existing: bool,
     name: String,
     mechanism: Mechanism,
     iterations: u32,
@@ -66,7 +66,7 @@ fn parse_line(line: &str) -> Option<PendingUser> {
         iterations.parse().ok().filter(|count| (ITERATIONS_MIN..=ITERATIONS_MAX).contains(count))?;
     let salt = Uuid::new_v4().as_bytes().to_vec();
     (!name.is_empty() && !password.is_empty()).then(|| PendingUser {
-        replaces: action == "set",
+        replaces_existing: action == "set",
         name: name.to_owned(),
         mechanism,
         iterations,
@@ -91,21 +91,21 @@ pub(super) fn add_to(bootstrap_users: &mut Vec<UserLine>, pending: Vec<PendingUs
 /// after one attempt, and retries in the background.
 pub(super) async fn apply(shard: &Rc<Shard>) {
     let Some(file) = shard.config().pending_users_file.clone() else { return };
-    let Err(reason) = attempt(shard, &file).await else { return };
+    let Err(reason) = try_apply(shard, &file).await else { return };
     broker_log::warn!(reason, "cannot create the users of pending_users_file yet; retrying");
     let shard = Rc::clone(shard);
     runtime::spawn(async move {
-        while !*shard.is_draining.borrow() && attempt(&shard, &file).await.is_err() {
+        while !*shard.is_draining.borrow() && try_apply(&shard, &file).await.is_err() {
             runtime::sleep(RETRY_BACKOFF).await;
         }
     });
 }
 
 /// Applies the `set` lines and deletes the file. Returns an error only if a retry may succeed.
-async fn attempt(shard: &Rc<Shard>, file: &Path) -> Result<(), String> {
+async fn try_apply(shard: &Rc<Shard>, file: &Path) -> Result<(), String> {
     let path = file.to_owned();
     let users = shard.background.run(move || read(&path)).await?;
-    for user in users.iter().filter(|user| user.replaces) {
+    for user in users.iter().filter(|user| user.replaces_existing) {
         replace(shard, user).await?;
     }
     let path = file.to_owned();

@@ -129,8 +129,8 @@ impl ShardPlacement {
     /// down, because a throttled shard stalls all its partitions.
     fn automatic(allowed: Vec<usize>, cpus: Option<f64>, shards_max: u64) -> ShardPlacement {
         let by_quota = cpus.map_or(usize::MAX, |cpus| cpus as usize);
-        let by_memory = usize::try_from(shards_max).unwrap_or(usize::MAX);
-        let count = allowed.len().min(by_quota).min(by_memory).max(1);
+        let by_capacity = usize::try_from(shards_max).unwrap_or(usize::MAX);
+        let count = allowed.len().min(by_quota).min(by_capacity).max(1);
         let are_pinned = count == allowed.len();
         if !are_pinned {
             broker_log::info!(

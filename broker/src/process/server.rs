@@ -21,7 +21,7 @@ use broker_engine::rejections::Rejections;
 use broker_http::Admin;
 use broker_runtime::clock::DeletionClock;
 use broker_runtime::mesh::mesh;
-use broker_runtime::{self as runtime, Background, ExecutorOptions, LivenessGuard, Pulse, memory};
+use broker_runtime::{self as runtime, Background, ExecutorOptions, ProgressSignal, ShardWatchdog, memory};
 use broker_server::client_metrics::Collector;
 use broker_server::net::per_ip::PerIpLimits;
 use broker_server::security::jwks::{self, JwksCache};
@@ -81,13 +81,13 @@ pub fn run(
     for (position, path) in data_dirs.paths().enumerate() {
         volume::fit_directory(&mut settings, path, data_dirs.ids.shards_at(position, count));
     }
-    let is_admin_given = settings.is_explicit("admin");
-    let forbids_acls = settings.has_kafka_default_authorizer();
+    let is_admin_explicit = settings.is_explicit("admin");
+    let rejects_unenforced_acls = settings.has_kafka_default_authorizer();
     let mut config = settings.config;
     bootstrap_servers::resolve(&mut config)?;
     let (listeners, kafka) = bind_listeners(&config, count)?;
     let zookeeper = zookeeper::listener::bind_sockets(&config, count)?;
-    let admin_socket = if is_admin_given { bind(&config.admin, 1) } else { bind_next_free(&config.admin) };
+    let admin_socket = if is_admin_explicit { bind(&config.admin, 1) } else { bind_next_free(&config.admin) };
     let admin_socket = admin_socket.map_err(|e| Error::listen("admin", &config.admin, e))?;
     let registry = bind_optional("schema_registry_listen", &config.schema_registry_listen)?;
     let proxy = bind_optional("http_proxy_listen", &config.http_proxy_listen)?;
@@ -97,7 +97,7 @@ pub fn run(
     let internal = internal.transpose()?;
     let cluster = internal.as_ref().map(|sockets| cluster::info(&config, sockets.address));
     let cluster = cluster.transpose().map_err(Error::Other)?;
-    let pulses: Vec<Arc<Pulse>> = shards.cores.iter().map(|_| Arc::default()).collect();
+    let progress_signals: Vec<Arc<ProgressSignal>> = shards.cores.iter().map(|_| Arc::default()).collect();
     let probation_ms = i64::try_from(config.log_retention_check_interval_ms).unwrap_or(i64::MAX);
     let clock = DeletionClock::new(probation_ms, locks.last_written());
     let broker = Arc::new(BrokerInfo {
@@ -131,12 +131,12 @@ pub fn run(
         shard_open_segments: descriptors.segments_per_shard,
         history: Arc::default(),
         started,
-        pulses: pulses.clone(),
+        progress_signals: progress_signals.clone(),
         config,
     });
     jwks::spawn_refresher(&broker, &token_keys)
         .map_err(|error| Error::system("cannot start threads", error))?;
-    let _guard = LivenessGuard::start(pulses)
+    let _watchdog = ShardWatchdog::start(progress_signals)
         .map_err(|error| Error::system("cannot start the shard watchdog", error))?;
     // The ports are held until the process ends.
     let (kafka, _kafka_ports): (Vec<_>, Vec<_>) = kafka.into_iter().map(Listeners::into_parts).unzip();
@@ -163,7 +163,7 @@ pub fn run(
         ObjectBucket::start_threads(count.div_ceil(2))
             .map_err(|error| Error::system("cannot start the threads of tiered storage", error))?;
     }
-    let mut broker = Broker::start(broker, sockets, token_keys, bucket, membership, forbids_acls)?;
+    let mut broker = Broker::start(broker, sockets, token_keys, bucket, membership, rejects_unenforced_acls)?;
     broker.wait_for(Phase::Starting)?;
     broker.enter(Phase::CommittingLayout)?;
     data_dirs::advance_generations(&broker.info.data_dirs)?;
@@ -261,7 +261,7 @@ impl Broker {
         token_keys: Arc<JwksCache>,
         bucket: Option<ObjectBucket>,
         membership: Option<LocalCluster>,
-        forbids_acls: bool,
+        rejects_unenforced_acls: bool,
     ) -> Result<Broker, Error> {
         let (event_sender, events) = mpsc::channel();
         signals::forward(event_sender.clone())
@@ -279,14 +279,14 @@ impl Broker {
         let mut zookeeper = sockets.zookeeper.into_iter();
         let mut kafka: Vec<_> = sockets.kafka.into_iter().map(Vec::into_iter).collect();
         let mut executors = Vec::new();
-        let seeds = mesh(&info.pulses);
+        let mesh_builders = mesh(&info.progress_signals);
         let (client_metrics, client_metrics_jobs) = Collector::new(&info.config);
         let (http, registry_jobs) =
             HttpLink::new(info.config.http_listener().map_err(Error::Other)?, &sockets.listener_tls);
         // HTTP starts before the shards, so that an operator can monitor a long recovery.
         let admin = Arc::new(Admin::new(
             Arc::clone(&info),
-            seeds[0].handle(),
+            mesh_builders[0].handle(),
             Arc::clone(&client_metrics),
             Arc::clone(&http),
         ));
@@ -297,10 +297,10 @@ impl Broker {
             registry_jobs,
         )
         .map_err(|error| Error::system("cannot serve HTTP", error))?;
-        for seed in seeds {
-            let id = seed.id();
+        for mesh_builder in mesh_builders {
+            let id = mesh_builder.id();
             let task = ShardTask {
-                seed,
+                mesh_builder,
                 info: info.clone(),
                 token_keys: Arc::clone(&token_keys),
                 bucket: bucket.clone().map(|bucket| Box::new(bucket) as _),
@@ -318,7 +318,7 @@ impl Broker {
                 zookeeper: zookeeper.next(),
                 listener_tls: sockets.listener_tls.clone(),
                 per_ip: sockets.per_ip.clone(),
-                forbids_acls,
+                rejects_unenforced_acls,
                 background: background.clone(),
                 connection_count: connection_count.clone(),
                 phases: phases.clone(),
@@ -356,7 +356,7 @@ impl Broker {
     fn broadcast_phase(&self, phase: Phase) {
         self.phase.send_replace(phase);
         // A sleeping shard may miss the channel's wakeup.
-        self.info.pulses.iter().for_each(|pulse| pulse.wake());
+        self.info.progress_signals.iter().for_each(|progress_signal| progress_signal.wake());
     }
 
     /// Waits until every shard has reported `phase`. A stop signal exits immediately during recovery, and is
@@ -429,14 +429,16 @@ impl Broker {
                 Ok(Event::DiskFailed(position, reason)) => return Err(self.disk_failed(position, reason)),
                 Ok(Event::PhaseCompleted(..)) => {}
                 Err(mpsc::RecvTimeoutError::Timeout) => {
-                    let is_alive = |(pulse, last): (&Arc<Pulse>, &Option<u64>)| {
-                        last.is_none_or(|previous| pulse.pongs() > previous)
+                    let is_alive = |(progress_signal, last): (&Arc<ProgressSignal>, &Option<u64>)| {
+                        last.is_none_or(|previous| progress_signal.pongs() > previous)
                     };
-                    if self.info.pulses.iter().zip(&last_pongs).all(is_alive) {
+                    if self.info.progress_signals.iter().zip(&last_pongs).all(is_alive) {
                         self.systemd.watchdog();
-                        for (pulse, last_pongs) in self.info.pulses.iter().zip(&mut last_pongs) {
-                            *last_pongs = Some(pulse.pongs());
-                            pulse.ping();
+                        for (progress_signal, last_pongs) in
+                            self.info.progress_signals.iter().zip(&mut last_pongs)
+                        {
+                            *last_pongs = Some(progress_signal.pongs());
+                            progress_signal.ping();
                         }
                     }
                 }

@@ -9,7 +9,7 @@ use std::convert::Infallible;
 
 use bytes::Bytes;
 use protocol::{EncodeError, ErrorCode};
-use storage::clock::{MonotonicMs, ProvenWallClockMs, WallClockMs};
+use storage::clock::{MonotonicMs, ValidatedWallClockMs, WallClockMs};
 
 use crate::security::AccessRights;
 
@@ -22,7 +22,7 @@ pub struct Now {
     pub wall: WallClockMs,
     /// The clock for time-based deletion, such as offset expiration and record TTLs: the wall clock,
     /// validated against the monotonic clock so that a forward jump takes effect only after a delay.
-    pub proven: ProvenWallClockMs,
+    pub validated: ValidatedWallClockMs,
 }
 
 /// A producer id with its epoch.

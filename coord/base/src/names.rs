@@ -41,7 +41,7 @@ pub fn is_reserved(name: &str) -> bool {
 
 /// Checks the syntax of a name: not empty, not `.` or `..`, and at most 249 characters of `[a-zA-Z0-9._-]`.
 pub fn validate(name: &str) -> Result<(), CoordError> {
-    let problem = match name {
+    let reason = match name {
         "" => "the empty string is not allowed".to_owned(),
         "." => "'.' is not allowed".to_owned(),
         ".." => "'..' is not allowed".to_owned(),
@@ -55,7 +55,7 @@ pub fn validate(name: &str) -> Result<(), CoordError> {
         }
         _ => return Ok(()),
     };
-    Err(CoordError::InvalidTopic(format!("Topic name is invalid: {problem}")))
+    Err(CoordError::InvalidTopic(format!("Topic name is invalid: {reason}")))
 }
 
 /// The key that colliding names share: metric names do not distinguish `.` from `_`. `None` if the name has

@@ -21,7 +21,7 @@ const GROUPS_MAX: usize = 64;
 
 /// A request for memory from a pool. All sizes are in bytes.
 #[derive(Debug, Clone, Copy)]
-pub struct Demand<'a> {
+pub struct MemoryRequest<'a> {
     /// The memory that the request adds.
     pub bytes: usize,
     /// The pool's usage before the request.
@@ -82,10 +82,10 @@ impl Reserve {
     pub fn admits(
         &self,
         principal: Option<&Principal>,
-        demand: Demand<'_>,
+        request: MemoryRequest<'_>,
         usage: impl FnOnce() -> Option<GroupUsage>,
     ) -> bool {
-        let Demand { bytes, used, limit, admitted_up_to, size_max, group_id } = demand;
+        let MemoryRequest { bytes, used, limit, admitted_up_to, size_max, group_id } = request;
         let Ledger { accounts, drawn } = &mut *self.0.borrow_mut();
         if used < limit / 2 {
             accounts.clear();
@@ -154,7 +154,7 @@ mod tests {
     impl Pool {
         /// Adds 10 bytes, if they are admitted.
         fn add(&mut self, user: &str) -> bool {
-            let demand = Demand {
+            let request = MemoryRequest {
                 bytes: 10,
                 used: self.used,
                 limit: LIMIT,
@@ -164,7 +164,7 @@ mod tests {
             };
             let held = self.held.entry(user.to_owned()).or_default();
             let usage = || Some(GroupUsage { bytes: *held, pending_bytes: 0 });
-            let is_admitted = self.reserve.admits(Some(&Principal::user(user)), demand, usage);
+            let is_admitted = self.reserve.admits(Some(&Principal::user(user)), request, usage);
             *held += 10 * usize::from(is_admitted);
             self.used += 10 * usize::from(is_admitted);
             is_admitted

@@ -45,16 +45,16 @@ impl GroupCoordinator {
     }
 
     /// A group's usage of a pool. For offsets this visits each of them, so call it at most once per request.
-    fn holding(&self, pool: Pool, group_id: &str) -> GroupUsage {
-        let (bytes, promised_bytes) = match pool {
+    fn group_usage(&self, pool: Pool, group_id: &str) -> GroupUsage {
+        let (bytes, pending_bytes) = match pool {
             Pool::Members => (self.groups.get(group_id).map_or(0, |group| group.member_bytes(group_id)), 0),
             Pool::PendingOffsets => (self.pending.group_bytes(group_id), 0),
             Pool::Offsets => {
-                let own = self.groups.get(group_id).map_or(0, |group| group.base_bytes(group_id));
-                (own + self.offsets.group_bytes(group_id), self.pending.group_bytes(group_id))
+                let base_bytes = self.groups.get(group_id).map_or(0, |group| group.base_bytes(group_id));
+                (base_bytes + self.offsets.group_bytes(group_id), self.pending.group_bytes(group_id))
             }
         };
-        GroupUsage { bytes, pending_bytes: promised_bytes }
+        GroupUsage { bytes, pending_bytes }
     }
 
     pub(super) fn admits(&self, pool: Pool, growth: Growth, group_id: &str) -> bool {
@@ -63,7 +63,7 @@ impl GroupCoordinator {
             pool,
             growth,
             claimant,
-            || Some(self.holding(pool, group_id)),
+            || Some(self.group_usage(pool, group_id)),
             self.now.monotonic,
         )
     }
@@ -76,8 +76,8 @@ impl GroupCoordinator {
         // Once the request has been granted something, the group's size no longer matches what was charged
         // for it.
         let is_first = !std::mem::replace(&mut claim.has_requested[pool as usize], true);
-        let holding = || is_first.then(|| self.holding(pool, group_id));
-        self.memory.shard.admits(pool, growth, claimant, holding, self.now.monotonic)
+        let usage = || is_first.then(|| self.group_usage(pool, group_id));
+        self.memory.shard.admits(pool, growth, claimant, usage, self.now.monotonic)
     }
 
     /// Whether there is memory for `growth` of the members, and for the group if it is new.
@@ -158,14 +158,14 @@ impl GroupCoordinator {
         metadata: &str,
     ) -> Result<(), ErrorCode> {
         // Every record repeats the group id, so a request can be far smaller than its records.
-        let own_bytes = memory::pending_offset_bytes(group_id, topic, metadata);
-        let record_bytes = claim.record_bytes + own_bytes;
+        let entry_bytes = memory::pending_offset_bytes(group_id, topic, metadata);
+        let record_bytes = claim.record_bytes + entry_bytes;
         if record_bytes > self.memory.shard.limit_bytes(Pool::Offsets) {
             return Err(ErrorCode::INVALID_COMMIT_OFFSET_SIZE);
         }
         // Retriable: other transactions end soon.
         if claim.is_transactional
-            && !self.admits_offset(claim, Pool::PendingOffsets, Growth::New(own_bytes), group_id)
+            && !self.admits_offset(claim, Pool::PendingOffsets, Growth::New(entry_bytes), group_id)
         {
             return Err(ErrorCode::COORDINATOR_NOT_AVAILABLE);
         }
@@ -307,7 +307,7 @@ mod tests {
     }
 
     #[test]
-    fn aborted_offsets_do_not_use_up_a_principal_s_reserve() {
+    fn aborted_offsets_do_not_exhaust_the_reserve_of_a_principal() {
         let memory = Rc::new(GroupMemory::new(4 * SHARD_BYTES));
         let mut harness = limited(Harness::new(), &memory);
         harness.principal = Some(Principal::user("greedy"));

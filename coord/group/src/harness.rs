@@ -6,7 +6,7 @@ use std::rc::Rc;
 use bytes::Bytes;
 use coord_base::config::group::GroupConfig;
 use coord_base::coordinator::{Coordinator, CoordinatorRecord};
-use coord_base::security::{AccessRights, Acls, Principal, Requester, Rules};
+use coord_base::security::{AccessRights, Acls, AuthorizerConfig, Principal, Requester};
 use protocol::ErrorCode;
 use protocol::messages::join_group::JoinGroupRequestProtocol;
 use protocol::messages::leave_group::MemberIdentity;
@@ -18,7 +18,7 @@ use protocol::messages::{
     HeartbeatRequest, JoinGroupRequest, JoinGroupResponse, LeaveGroupRequest, LeaveGroupResponse,
     OffsetCommitRequest, SyncGroupRequest, SyncGroupResponse, TxnOffsetCommitRequest,
 };
-use storage::clock::{MonotonicMs, ProvenWallClockMs, WallClockMs};
+use storage::clock::{MonotonicMs, ValidatedWallClockMs, WallClockMs};
 
 use super::api::{GroupReply, Now, Output, ReplyToken, RequestContext};
 use super::classic::{ClassicGroup, ClassicGroupState};
@@ -63,7 +63,7 @@ pub(crate) struct Harness {
     /// The offset of the wall clock from the monotonic clock.
     pub wall_ahead_ms: i64,
     /// The offset of the validated clock, which governs offset expiry, from the monotonic clock.
-    pub proven_ahead_ms: i64,
+    pub validated_ahead_ms: i64,
     pub replies: BTreeMap<ReplyToken, GroupReply>,
     /// If set, appends fail with this error.
     pub append_error: Option<ErrorCode>,
@@ -85,7 +85,7 @@ impl Harness {
             log: Vec::new(),
             now_ms: 1_000_000,
             wall_ahead_ms: 0,
-            proven_ahead_ms: 0,
+            validated_ahead_ms: 0,
             replies: BTreeMap::new(),
             append_error: None,
             principal: None,
@@ -100,7 +100,7 @@ impl Harness {
         Now {
             monotonic: MonotonicMs(self.now_ms),
             wall: WallClockMs(self.now_ms + self.wall_ahead_ms),
-            proven: ProvenWallClockMs(self.now_ms + self.proven_ahead_ms),
+            validated: ValidatedWallClockMs(self.now_ms + self.validated_ahead_ms),
         }
     }
 
@@ -113,8 +113,10 @@ impl Harness {
         self.next_token += 1;
         let token = ReplyToken(self.next_token);
         let (principal, acls) = (self.principal.clone(), Acls::default());
-        let rules =
-            Rules { super_users: principal.iter().cloned().collect(), allow_everyone_if_no_acl_found: false };
+        let rules = AuthorizerConfig {
+            super_users: principal.iter().cloned().collect(),
+            allow_everyone_if_no_acl_found: false,
+        };
         let context = RequestContext {
             api_version,
             client_id: "client",

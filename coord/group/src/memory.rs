@@ -6,7 +6,7 @@
 use std::cell::Cell;
 use std::rc::Rc;
 
-use coord_base::reserve::{Demand, GroupUsage, Reserve};
+use coord_base::reserve::{GroupUsage, MemoryRequest, Reserve};
 use coord_base::security::Principal;
 use storage::clock::MonotonicMs;
 use tracing::warn;
@@ -176,7 +176,7 @@ impl GroupMemory {
         let credited = (!is_permanent).then_some(group_id);
         if usage.reserve.admits(
             principal,
-            Demand { bytes, used, limit, admitted_up_to, size_max, group_id: credited },
+            MemoryRequest { bytes, used, limit, admitted_up_to, size_max, group_id: credited },
             group_usage,
         ) {
             return true;

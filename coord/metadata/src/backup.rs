@@ -1,12 +1,12 @@
 //! The metadata of the cluster's backup and of a restore in progress.
 
 use bytes::Bytes;
-use storage::remote::PointId;
+use storage::remote::RestorePointId;
 use storage::remote::codec::Document;
 use storage::wire_struct;
 
-/// The identity and state of the cluster's [backup](storage::remote::Archive). The cluster id cannot identify
-/// a backup, because an empty replacement cluster may have the same id.
+/// The identity and state of the cluster's [backup](storage::remote::BackupStore). The cluster id cannot
+/// identify a backup, because an empty replacement cluster may have the same id.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Backup {
     pub id: u64,
@@ -18,7 +18,7 @@ pub struct Backup {
     pub lease_epoch: u64,
     /// The restore in progress, during which only the partitions of the tiered storage catalog serve
     /// requests.
-    pub restoring: Option<Restoring>,
+    pub restoring: Option<ActiveRestore>,
 }
 wire_struct!(Backup: id, owner, lease_epoch, restoring);
 
@@ -28,9 +28,9 @@ impl Document for Backup {
 
 /// The parameters that replicas need to restore identical logs.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Restoring {
-    pub point: PointId,
+pub struct ActiveRestore {
+    pub point: RestorePointId,
     /// The new secret for ZooKeeper sessions, which prevents earlier sessions from being resumed.
     pub session_secret: Bytes,
 }
-wire_struct!(Restoring: point, session_secret);
+wire_struct!(ActiveRestore: point, session_secret);

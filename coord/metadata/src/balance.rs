@@ -297,7 +297,10 @@ impl<'a> Plan<'a> {
                 if loads[&broker].leaders + 1 < load.leaders {
                     while let Some(&index) = reached_via.get(&broker) {
                         let replicas = &mut self.partitions[index].replicas;
-                        let position = replicas.iter().position(|id| *id == broker).expect("the broker is a replica of the partition");
+                        let position = replicas
+                            .iter()
+                            .position(|id| *id == broker)
+                            .expect("the broker is a replica of the partition");
                         replicas.swap(0, position);
                         broker = replicas[position];
                     }

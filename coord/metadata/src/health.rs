@@ -1,7 +1,7 @@
 //! The health model: the problems that a cluster or a node can have, and their messages.
 //!
 //! `brokerctl cluster`, the console and the active controller's metrics each collect an [`Observation`] from
-//! what they can reach. Readiness and the four-letter words use [`Exclusion`].
+//! what they can reach. Readiness and the four-letter words use [`ExclusionReason`].
 
 use std::collections::BTreeMap;
 use std::ops::AddAssign;
@@ -24,7 +24,7 @@ pub enum ProblemKind {
     /// A registered broker is fenced.
     BrokerDown,
     /// A voter does not respond to the leader, or its vote does not count.
-    VoterSilent,
+    VoterUnresponsive,
     /// A node has committed metadata that the quorum has lost.
     Diverged,
     /// A broker keeps partition directories that the metadata does not account for.
@@ -57,7 +57,7 @@ impl ProblemKind {
     pub const VISIBLE_TO_CONTROLLER: [ProblemKind; 11] = [
         Self::NoController,
         Self::BrokerDown,
-        Self::VoterSilent,
+        Self::VoterUnresponsive,
         Self::Diverged,
         Self::TwoVoters,
         Self::Offline,
@@ -73,7 +73,7 @@ impl ProblemKind {
         match self {
             Self::NoController => "no_controller",
             Self::BrokerDown => "broker_down",
-            Self::VoterSilent => "voter_silent",
+            Self::VoterUnresponsive => "voter_silent",
             Self::Diverged => "diverged",
             Self::Strays => "strays",
             Self::TwoVoters => "two_voters",
@@ -141,7 +141,7 @@ impl Problem {
 
 /// The reason why a node is not a working member of its cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub enum Exclusion {
+pub enum ExclusionReason {
     /// The node has left the quorum, because the leader lacks entries that the node has committed.
     #[error("this node has committed metadata that the quorum has lost: {DIVERGED_ADVICE}")]
     Diverged,
@@ -157,11 +157,11 @@ pub enum Exclusion {
     NoController,
 }
 
-impl Exclusion {
+impl ExclusionReason {
     /// Whether the node still reports ready. Without a quorum, taking every broker out of service would not
     /// help.
     pub fn stays_ready(self) -> bool {
-        self == Exclusion::NoController
+        self == ExclusionReason::NoController
     }
 }
 
@@ -344,7 +344,10 @@ impl Observation {
         }
         let is_running = |id: &i32| !self.brokers_down.contains(id) && !diverged.contains(id);
         for Member { id, .. } in self.voters().filter(|voter| !voter.is_responding && is_running(&voter.id)) {
-            add(ProblemKind::VoterSilent, format!("voter {id} of the metadata quorum is not responding"));
+            add(
+                ProblemKind::VoterUnresponsive,
+                format!("voter {id} of the metadata quorum is not responding"),
+            );
         }
         // A running observer counts although it does not respond for a moment after each election and
         // membership change.
@@ -414,7 +417,7 @@ mod tests {
     #[test]
     fn an_unresponsive_voter_is_reported_once_and_an_observer_never() {
         assert_eq!(kinds("VVVo", &[]), []);
-        assert_eq!(kinds("VVv", &[]), [ProblemKind::VoterSilent]);
+        assert_eq!(kinds("VVv", &[]), [ProblemKind::VoterUnresponsive]);
         assert_eq!(kinds("VVv", &[3]), [ProblemKind::BrokerDown]);
     }
 

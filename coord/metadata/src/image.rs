@@ -107,7 +107,7 @@ impl TopicImage {
     }
 
     /// Whether new records are uploaded to the bucket.
-    pub fn is_uploaded(&self) -> bool {
+    pub fn is_upload_enabled(&self) -> bool {
         self.is_tiered() && !coord_base::config::is_true(&self.configs, "remote.log.copy.disable")
     }
 
@@ -269,7 +269,7 @@ impl MetadataImage {
     }
 
     /// The restore that is in progress.
-    pub fn restoring(&self) -> Option<&super::Restoring> {
+    pub fn restoring(&self) -> Option<&super::ActiveRestore> {
         self.backup.as_ref()?.restoring.as_ref()
     }
 

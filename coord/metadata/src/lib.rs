@@ -35,7 +35,7 @@ pub mod slots;
 pub mod snapshot;
 pub mod stats;
 
-pub use backup::{Backup, Restoring};
+pub use backup::{ActiveRestore, Backup};
 pub use decide::{DecideContext, Decision};
 pub use entry::{decode_entry, encode_entry};
 pub use heartbeats::{BrokerSessions, FullDisks};
@@ -43,5 +43,5 @@ pub use image::{
     BrokerRegistration, Endpoint, MetadataImage, NodeDirectory, ReplayError, SecurityImage, TopicImage,
 };
 pub use log_dirs::{LogDirs, PRIMARY_DIRECTORY, ReplicaDirectory};
-pub use partition::{IsrProposal, PartitionImage, PartitionRules, ReplicaCondition};
+pub use partition::{IsrProposal, PartitionImage, ReplicaCondition, TransitionContext};
 pub use record::MetadataRecord;

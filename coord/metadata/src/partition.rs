@@ -103,10 +103,10 @@ impl PartitionImage {
     }
 
     /// Whether the replica on `broker` may lead and join the ISR.
-    fn is_available(&self, broker: BrokerId, rules: &PartitionRules<'_>) -> bool {
-        (rules.is_active)(broker)
+    fn is_available(&self, broker: BrokerId, context: &TransitionContext<'_>) -> bool {
+        (context.is_active)(broker)
             && !self.is_suspended(broker)
-            && (rules.has_directory)(broker, self.directory_of(broker))
+            && (context.has_directory)(broker, self.directory_of(broker))
     }
 
     /// The replicas after the current reassignment completes.
@@ -115,26 +115,34 @@ impl PartitionImage {
     }
 
     /// Removes a fenced or stopping `broker` from the leadership and the ISR. `None` if it is in neither.
-    pub fn without_broker(&self, broker: BrokerId, rules: &PartitionRules<'_>) -> Option<PartitionImage> {
+    pub fn without_broker(
+        &self,
+        broker: BrokerId,
+        context: &TransitionContext<'_>,
+    ) -> Option<PartitionImage> {
         if self.leader != broker && !self.in_sync_replicas.contains(&broker) {
             return None;
         }
         self.apply_change(
             Change { in_sync_replicas: except(&self.in_sync_replicas, broker), ..self.unchanged() },
-            rules,
+            context,
             broker,
         )
     }
 
     /// Removes `broker`, which has lost its data, from the ISR and the eligible leader replicas. `None` if it
     /// is in neither.
-    pub fn after_data_loss(&self, broker: BrokerId, rules: &PartitionRules<'_>) -> Option<PartitionImage> {
+    pub fn after_data_loss(
+        &self,
+        broker: BrokerId,
+        context: &TransitionContext<'_>,
+    ) -> Option<PartitionImage> {
         let change = Change {
             in_sync_replicas: except(&self.in_sync_replicas, broker),
             lost_data: Some(broker),
             ..self.unchanged()
         };
-        if self.is_complete(broker) { self.apply_change(change, rules, broker) } else { None }
+        if self.is_complete(broker) { self.apply_change(change, context, broker) } else { None }
     }
 
     /// The state after `broker` has reported the condition of its replica; `None` if nothing changes.
@@ -142,7 +150,7 @@ impl PartitionImage {
         &self,
         broker: BrokerId,
         condition: ReplicaCondition,
-        rules: &PartitionRules<'_>,
+        context: &TransitionContext<'_>,
     ) -> Option<PartitionImage> {
         let is_damaged = |id: &BrokerId| match *id == broker {
             true => condition != ReplicaCondition::Intact,
@@ -162,7 +170,7 @@ impl PartitionImage {
         } else if change.damaged == self.damaged_replicas {
             return None;
         }
-        self.apply_change(self.finish_reassignment(change), rules, BrokerId::NONE)
+        self.apply_change(self.finish_reassignment(change), context, BrokerId::NONE)
     }
 
     /// Whether the partition has complete replicas but all are damaged, so that a new replica has no source
@@ -177,12 +185,12 @@ impl PartitionImage {
     pub fn with_in_sync_replicas(
         &self,
         proposal: &IsrProposal<'_>,
-        rules: &PartitionRules<'_>,
+        context: &TransitionContext<'_>,
     ) -> Result<PartitionImage, CoordError> {
         if proposal.sender != self.leader {
             return Err(CoordError::FencedLeaderEpoch);
         }
-        if !rules.planted.has(PlantedBug::AlterWithoutCompareAndSet) {
+        if !context.planted.has(PlantedBug::AlterWithoutCompareAndSet) {
             self.compare_epochs(proposal)?;
         }
         let members: Vec<BrokerId> = proposal.in_sync_replicas.iter().map(|(id, _)| *id).collect();
@@ -196,16 +204,16 @@ impl PartitionImage {
             ));
         }
         for (id, broker_epoch) in proposal.in_sync_replicas {
-            let is_current = (rules.broker_epoch)(*id) == Some(*broker_epoch)
-                || rules.planted.has(PlantedBug::IncarnationNotChecked);
+            let is_current = (context.broker_epoch)(*id) == Some(*broker_epoch)
+                || context.planted.has(PlantedBug::IncarnationNotChecked);
             let joins_damaged = self.damaged_replicas.contains(id) && !self.in_sync_replicas.contains(id);
-            if !self.is_available(*id, rules) || !is_current || joins_damaged {
+            if !self.is_available(*id, context) || !is_current || joins_damaged {
                 return Err(CoordError::IneligibleReplica);
             }
         }
         let in_sync_replicas = self.replicas.iter().copied().filter(|id| members.contains(id)).collect();
         let change = self.finish_reassignment(Change { in_sync_replicas, ..self.unchanged() });
-        Ok(self.apply_change(change, rules, BrokerId::NONE).expect("a proposal counts as a change"))
+        Ok(self.apply_change(change, context, BrokerId::NONE).expect("a proposal counts as a change"))
     }
 
     fn compare_epochs(&self, proposal: &IsrProposal<'_>) -> Result<(), CoordError> {
@@ -223,24 +231,28 @@ impl PartitionImage {
 
     /// Elects a leader if there is none or it is damaged. `unclean` also admits replicas that may lack
     /// committed records. `None` if the leader does not change.
-    pub fn with_elected_leader(&self, rules: &PartitionRules<'_>, unclean: bool) -> Option<PartitionImage> {
+    pub fn with_elected_leader(
+        &self,
+        context: &TransitionContext<'_>,
+        unclean: bool,
+    ) -> Option<PartitionImage> {
         if self.leader.is_some() && !self.damaged_replicas.contains(&self.leader) {
             return None;
         }
         // A suspended replica resumes shortly, so it must not cause an unclean election.
-        let awaits_move = self.complete_replicas().any(|id| self.is_suspended(id) && (rules.is_active)(id));
+        let awaits_move = self.complete_replicas().any(|id| self.is_suspended(id) && (context.is_active)(id));
         let change = Change { may_be_unclean: unclean && !awaits_move, ..self.unchanged() };
-        self.apply_change(change, rules, BrokerId::NONE)
+        self.apply_change(change, context, BrokerId::NONE)
             .filter(|next| next.leader.is_some() && next.leader != self.leader)
     }
 
     /// Elects the preferred replica. `None` if it already leads, or is unavailable or outside the ISR.
-    pub fn with_preferred_leader(&self, rules: &PartitionRules<'_>) -> Option<PartitionImage> {
+    pub fn with_preferred_leader(&self, context: &TransitionContext<'_>) -> Option<PartitionImage> {
         let preferred = *self.replicas.first()?;
-        let can_lead = self.in_sync_replicas.contains(&preferred) && self.is_available(preferred, rules);
+        let can_lead = self.in_sync_replicas.contains(&preferred) && self.is_available(preferred, context);
         let change = Change { requested_leader: Some(preferred), ..self.unchanged() };
         if self.leader != preferred && can_lead {
-            self.apply_change(change, rules, BrokerId::NONE)
+            self.apply_change(change, context, BrokerId::NONE)
         } else {
             None
         }
@@ -251,12 +263,12 @@ impl PartitionImage {
     pub fn with_leader_off_full_disk(
         &self,
         full: &FullDisks,
-        rules: &PartitionRules<'_>,
+        context: &TransitionContext<'_>,
     ) -> Option<PartitionImage> {
         let can_lead = |id: &BrokerId| {
             !full.contains_replica(self, *id)
                 && self.in_sync_replicas.contains(id)
-                && self.is_available(*id, rules)
+                && self.is_available(*id, context)
         };
         let other = self
             .replicas
@@ -264,32 +276,40 @@ impl PartitionImage {
             .copied()
             .filter(|_| full.contains_replica(self, self.leader))
             .find(can_lead)?;
-        self.apply_change(Change { requested_leader: Some(other), ..self.unchanged() }, rules, BrokerId::NONE)
+        self.apply_change(
+            Change { requested_leader: Some(other), ..self.unchanged() },
+            context,
+            BrokerId::NONE,
+        )
     }
 
     /// Sets a replica's directory and suspension. Starts a new leader epoch, because a suspended replica has
     /// lost its state for the current one.
-    pub fn with_directory(&self, replica: ReplicaDirectory, rules: &PartitionRules<'_>) -> PartitionImage {
+    pub fn with_directory(
+        &self,
+        replica: ReplicaDirectory,
+        context: &TransitionContext<'_>,
+    ) -> PartitionImage {
         let mut moved = self.clone();
         moved.set_directory(replica);
         let next = match replica.is_suspended {
-            true => moved.without_broker(replica.broker, rules),
+            true => moved.without_broker(replica.broker, context),
             false => None,
         };
-        let next = next.unwrap_or_else(|| moved.reevaluated(rules));
+        let next = next.unwrap_or_else(|| moved.reevaluated(context));
         PartitionImage { leader_epoch: LeaderEpoch(self.leader_epoch.0 + 1), ..next }
     }
 
     /// Recomputes the leader and the eligible leader replicas after a change of `min.insync.replicas` or of a
     /// replica's directory, and raises the partition epoch to notify the leader.
-    pub fn reevaluated(&self, rules: &PartitionRules<'_>) -> PartitionImage {
-        self.apply_change(self.unchanged(), rules, BrokerId::NONE)
+    pub fn reevaluated(&self, context: &TransitionContext<'_>) -> PartitionImage {
+        self.apply_change(self.unchanged(), context, BrokerId::NONE)
             .expect("a reevaluation counts as a change")
     }
 
     /// Starts a reassignment to `target` (KIP-455). The new replicas are added, and the old ones are removed
     /// once all of `target` are in sync. `None` if the replicas already equal `target`.
-    pub fn reassigned(&self, target: &[BrokerId], rules: &PartitionRules<'_>) -> Option<PartitionImage> {
+    pub fn reassigned(&self, target: &[BrokerId], context: &TransitionContext<'_>) -> Option<PartitionImage> {
         if !self.is_reassigning() && *self.replicas == *target {
             return None;
         }
@@ -300,12 +320,12 @@ impl PartitionImage {
         let in_sync_replicas =
             self.in_sync_replicas.iter().copied().filter(|id| replicas.contains(id)).collect();
         let change = Change { replicas, adding, removing, in_sync_replicas, ..self.unchanged() };
-        self.apply_change(self.finish_reassignment(change), rules, BrokerId::NONE)
+        self.apply_change(self.finish_reassignment(change), context, BrokerId::NONE)
     }
 
     /// Cancels the reassignment. `None` if there is none, or if none of the original replicas could take
     /// over.
-    pub fn reassignment_cancelled(&self, rules: &PartitionRules<'_>) -> Option<PartitionImage> {
+    pub fn reassignment_cancelled(&self, context: &TransitionContext<'_>) -> Option<PartitionImage> {
         if !self.is_reassigning() {
             return None;
         }
@@ -324,7 +344,7 @@ impl PartitionImage {
             in_sync_replicas,
             ..self.unchanged()
         };
-        self.apply_change(change, rules, BrokerId::NONE)
+        self.apply_change(change, context, BrokerId::NONE)
     }
 
     /// Whether `replicas` includes a complete replica, or the partition has none.
@@ -381,7 +401,7 @@ impl PartitionImage {
     fn apply_change(
         &self,
         change: Change,
-        rules: &PartitionRules<'_>,
+        context: &TransitionContext<'_>,
         excluded: BrokerId,
     ) -> Option<PartitionImage> {
         let is_intact = |id: BrokerId| !change.damaged.contains(&id);
@@ -404,8 +424,8 @@ impl PartitionImage {
             next.in_sync_replicas =
                 next.in_sync_replicas.iter().copied().filter(|id| is_intact(*id)).collect();
         }
-        next.update_eligible_leaders(self, change.lost_data, rules);
-        let can_lead = |id: BrokerId| id != excluded && self.is_available(id, rules);
+        next.update_eligible_leaders(self, change.lost_data, context);
+        let can_lead = |id: BrokerId| id != excluded && self.is_available(id, context);
         let keeps_leader = self.leader_stays_in_isr(&next) && can_lead(self.leader);
         next.leader = match change.requested_leader {
             Some(requested) => requested,
@@ -426,7 +446,7 @@ impl PartitionImage {
             if next.leader.is_some() {
                 let is_unclean = !eligible.is_some();
                 next.in_sync_replicas = [next.leader].into();
-                next.update_eligible_leaders(self, change.lost_data, rules);
+                next.update_eligible_leaders(self, change.lost_data, context);
                 if is_unclean {
                     next.eligible_leader_replicas = Box::default();
                     next.last_unclean_epoch = LeaderEpoch(self.leader_epoch.0 + 1);
@@ -448,7 +468,7 @@ impl PartitionImage {
     pub(super) fn check_invariants(&self) -> Result<(), &'static str> {
         let has = |list: &[BrokerId], id: &BrokerId| list.contains(id);
         let are_replicas = |part: &[BrokerId]| part.iter().all(|id| has(&self.replicas, id));
-        let rules = [
+        let invariants = [
             (
                 !self.leader.is_some() || has(&self.in_sync_replicas, &self.leader),
                 "the leader is not in the ISR",
@@ -479,7 +499,7 @@ impl PartitionImage {
                 "the last unclean election is later than the leader epoch",
             ),
         ];
-        rules.into_iter().find(|(holds, _)| !holds).map_or(Ok(()), |(_, broken)| Err(broken))
+        invariants.into_iter().find(|(holds, _)| !holds).map_or(Ok(()), |(_, broken)| Err(broken))
     }
 
     fn leader_stays_in_isr(&self, next: &PartitionImage) -> bool {
@@ -501,9 +521,9 @@ impl PartitionImage {
         &mut self,
         before: &PartitionImage,
         lost_data: Option<BrokerId>,
-        rules: &PartitionRules<'_>,
+        context: &TransitionContext<'_>,
     ) {
-        if self.in_sync_replicas.len() >= rules.effective_min_insync_replicas(self.replication_factor()) {
+        if self.in_sync_replicas.len() >= context.effective_min_insync_replicas(self.replication_factor()) {
             self.eligible_leader_replicas = Box::default();
             self.last_known_eligible_leader_replicas = Box::default();
             return;
@@ -536,7 +556,7 @@ impl PartitionImage {
 }
 
 /// The topic config and the broker status that partition transitions depend on.
-pub struct PartitionRules<'a> {
+pub struct TransitionContext<'a> {
     /// The topic's `min.insync.replicas`.
     pub min_insync_replicas: usize,
     /// Whether a broker may lead and join the ISR: registered, unfenced and not shutting down.
@@ -549,7 +569,7 @@ pub struct PartitionRules<'a> {
     pub planted: Planted,
 }
 
-impl PartitionRules<'_> {
+impl TransitionContext<'_> {
     /// The topic's `min.insync.replicas`, capped at the replica count (KIP-966).
     pub fn effective_min_insync_replicas(&self, replicas: usize) -> usize {
         self.min_insync_replicas.min(replicas)

@@ -38,8 +38,8 @@ fn place_among(
     replication_factor: i16,
     random: &mut dyn FnMut() -> u64,
 ) -> Result<Vec<Box<[BrokerId]>>, CoordError> {
-    let error = |problem: String| {
-        let text = format!("Unable to replicate the partition {replication_factor} time(s): {problem}");
+    let error = |reason: String| {
+        let text = format!("Unable to replicate the partition {replication_factor} time(s): {reason}");
         CoordError::InvalidReplicationFactor(text)
     };
     let factor = usize::try_from(replication_factor).unwrap_or(0);

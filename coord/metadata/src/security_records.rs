@@ -138,7 +138,7 @@ pub(super) fn decode_quota(
 const OWNER_ALIAS: &str = "OwnerAlias";
 
 pub(super) fn encode_token(w: &mut Writer, token: &DelegationToken, is_removed: bool) {
-    let DelegationToken { id, owner, requester, renewers, issued_ms, expires_ms, max_timestamp_ms: ends_ms } =
+    let DelegationToken { id, owner, requester, renewers, issued_ms, expires_ms, max_timestamp_ms: max_ms } =
         token;
     w.string(id);
     w.string(owner.as_str());
@@ -146,7 +146,7 @@ pub(super) fn encode_token(w: &mut Writer, token: &DelegationToken, is_removed: 
     w.len(renewers.len() + owner.aliases().len());
     renewers.iter().for_each(|renewer| w.string(renewer.as_str()));
     owner.aliases().iter().for_each(|alias| w.string(&format!("{OWNER_ALIAS}:{}", alias.name())));
-    [issued_ms, expires_ms, ends_ms].into_iter().for_each(|time| w.i64(*time));
+    [issued_ms, expires_ms, max_ms].into_iter().for_each(|time| w.i64(*time));
     w.bool(is_removed);
 }
 

@@ -16,7 +16,7 @@ use super::output::LogPosition;
 /// An index at which the sender of `message`, a leader of this node's term or a later one, contradicts `log`.
 pub(super) fn find_conflict(log: &RaftLog<Log>, message: &Message) -> Option<u64> {
     let conflict =
-        |term: u64, index: u64| excludes_committed(log, LogPosition { term, index }).then_some(index);
+        |term: u64, index: u64| conflicts_with_committed(log, LogPosition { term, index }).then_some(index);
     // A rolled-back voter can also vote twice in one term, so equal positions do not prove equal entries.
     let differs = |remote: &Entry| {
         let local = entry_at(log, remote.index).filter(|local| local.term == remote.term)?;
@@ -45,7 +45,7 @@ pub(super) fn find_conflict(log: &RaftLog<Log>, message: &Message) -> Option<u64
 }
 
 /// Whether a log with an entry at `remote` cannot also hold all entries that `log` has committed.
-pub(super) fn excludes_committed(log: &RaftLog<Log>, remote: LogPosition) -> bool {
+pub(super) fn conflicts_with_committed(log: &RaftLog<Log>, remote: LogPosition) -> bool {
     let snapshot_index = log.first_index() - 1;
     let local_term = log.term(remote.index.clamp(snapshot_index, log.committed)).unwrap_or(0);
     match remote.index {
@@ -78,7 +78,7 @@ pub(super) fn covers_committed(log: &RaftLog<Log>, message: &Message) -> bool {
 }
 
 /// Adds the fields that [`find_conflict`] compares to a leader's message.
-pub(super) fn add_evidence(log: &RaftLog<Log>, message: &mut Message) {
+pub(super) fn add_verification_fields(log: &RaftLog<Log>, message: &mut Message) {
     match message.get_msg_type() {
         MessageType::MsgHeartbeat => message.commit_term = log.term(message.commit).unwrap_or(0),
         MessageType::MsgAppend => {

@@ -225,7 +225,7 @@ impl QuorumNode {
             DIVERGED => self.diverged_members.extend(self.is_leader().then_some(from)),
             MessageType::MsgTimeoutNow if self.is_restoring() => {}
             _ if is_vote_request
-                && divergence::excludes_committed(&self.raft.raft.raft_log, remote_commit) => {}
+                && divergence::conflicts_with_committed(&self.raft.raft.raft_log, remote_commit) => {}
             // Two leaders in one term: a rolled-back voter has voted twice. The leader without a majority
             // steps down, and then detects the divergence.
             MessageType::MsgAppend | MessageType::MsgHeartbeat | MessageType::MsgSnapshot
@@ -370,7 +370,7 @@ impl QuorumNode {
         if self.raft.raft.has_pending_conf() {
             return Err(QuorumError::ChangeInProgress);
         }
-        let invalid = |id, problem| Err(QuorumError::InvalidChange(id, problem));
+        let invalid = |id, reason| Err(QuorumError::InvalidChange(id, reason));
         let is_voter = |id| self.members.voters.contains(&id);
         let is_learner = |id| self.members.learners.contains(&id);
         match change {
@@ -523,7 +523,7 @@ impl QuorumNode {
             output.persist.push(Persist { number: self.last_issued_persist, rewrites: false, records });
         }
         for mut message in wire_messages(ready.take_messages()) {
-            divergence::add_evidence(&self.raft.raft.raft_log, &mut message.raft);
+            divergence::add_verification_fields(&self.raft.raft.raft_log, &mut message.raft);
             output.messages.push(message);
         }
         let mut messages = wire_messages(ready.take_persisted_messages());

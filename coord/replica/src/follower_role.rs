@@ -33,8 +33,8 @@ impl Replica {
         let State::Follower(Follower { match_end: verified_end, .. }) = self.state else {
             return AppendOutcome::Rejected;
         };
-        if let Some(problem) = validation_error(append, batches) {
-            return AppendOutcome::Corrupt(problem);
+        if let Some(reason) = validation_error(append, batches) {
+            return AppendOutcome::Corrupt(reason);
         }
         let is_unverified = self.is_unverified(verified_end);
         let is_replaced = self.may_lack_tombstones && !readded_replica::is_complete(&self.log, append)
@@ -47,7 +47,7 @@ impl Replica {
         let plan = match log_match {
             LogMatch::Match(plan) if is_unverified => plan,
             LogMatch::Match(plan) => plan.retain_committed(&self.log, self.high_watermark, batches),
-            LogMatch::Malformed(problem) => return AppendOutcome::Corrupt(problem),
+            LogMatch::Malformed(reason) => return AppendOutcome::Corrupt(reason),
             LogMatch::Mismatch(epoch, end) => {
                 self.reply(ReplyBody::Position { round: Some(append.round), epoch, end }, effects);
                 return AppendOutcome::Rejected;
@@ -58,8 +58,8 @@ impl Replica {
         }
         let AppendPlan { restart_at, truncate_to, skip, .. } = plan;
         let truncation = truncate_to.or(restart_at.filter(|offset| *offset < self.log.end()));
-        if let Some(problem) = truncation.filter(|_| !is_replaced).and_then(|to| self.truncation_error(to)) {
-            return AppendOutcome::Corrupt(problem);
+        if let Some(reason) = truncation.filter(|_| !is_replaced).and_then(|to| self.truncation_error(to)) {
+            return AppendOutcome::Corrupt(reason);
         }
         self.may_lack_tombstones = false;
         self.store(restart_at, truncate_to, &batches[skip..]);

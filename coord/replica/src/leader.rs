@@ -23,7 +23,7 @@ pub(super) struct Leader {
     pub(super) tiered_end: Offset,
     /// See [`PartitionState::replacement_replicas`](super::PartitionState::replacement_replicas). Empty once
     /// the remote chunks are verified.
-    pub(super) successors: Vec<BrokerId>,
+    pub(super) replacement_replicas: Vec<BrokerId>,
     /// Whether a replacement replica has caught up and is waiting for the remote chunks to be verified.
     pub(super) awaits_verification: bool,
 }

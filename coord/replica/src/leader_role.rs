@@ -125,7 +125,7 @@ impl Replica {
     /// Reports that the remote copy of this leader's local records is intact.
     pub fn on_chunks_verified(&mut self, now_ms: MonotonicMs, effects: &mut Vec<Effect>) {
         if let State::Leader(leader) = &mut self.state {
-            (leader.successors, leader.awaits_verification) = (Vec::new(), false);
+            (leader.replacement_replicas, leader.awaits_verification) = (Vec::new(), false);
             self.maybe_alter_isr(now_ms, effects);
         }
     }
@@ -256,7 +256,7 @@ impl Replica {
                 && lag_ms <= self.config.slow_replica_time_max_ms
                 && (is_under_min_isr || progress.may_rejoin(now_ms))
             {
-                match leader.successors.contains(&id) {
+                match leader.replacement_replicas.contains(&id) {
                     true => leader.awaits_verification = true,
                     false => additions.push(id),
                 }

@@ -102,7 +102,7 @@ mod tests {
     }
 
     #[test]
-    fn a_deletion_is_complete_when_the_isr_has_it_and_is_large_enough() {
+    fn a_deletion_completes_once_the_isr_reports_it_and_min_isr_is_met() {
         let mut replica = leader_after_deletion();
         reply(&mut replica, 2, ReplyBody::LogStart { start: Offset(6) });
         assert!(!replica.is_deleted_below(Offset(7)));

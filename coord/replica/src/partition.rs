@@ -214,7 +214,8 @@ impl Replica {
             if let State::Leader(leader) = &mut self.state
                 && is_same
             {
-                (leader.successors, leader.awaits_verification) = (state.successors.clone(), false);
+                (leader.replacement_replicas, leader.awaits_verification) =
+                    (state.replacement_replicas.clone(), false);
                 update_followers(leader, state, &self.config, self.log.end(), now_ms, effects);
                 self.maybe_alter_isr(now_ms, effects);
             }
@@ -276,7 +277,7 @@ impl Replica {
                 required_log_start: Offset::ZERO,
                 deleted_end: Offset::ZERO,
                 tiered_end: Offset::ZERO,
-                successors: state.successors.clone(),
+                replacement_replicas: state.replacement_replicas.clone(),
                 awaits_verification: false,
                 followers: followers.map(progress).collect(),
                 isr: IsrState { committed: state.in_sync_replicas.clone(), pending: None },
@@ -381,11 +382,7 @@ mod tests {
     #[test]
     fn a_log_start_above_the_high_watermark_advances_it_and_the_next_offset_to_send() {
         let mut replica = leader(&[(2, 2)], &[1]);
-        assert_eq!(
-            replica.high_watermark(),
-            Offset(0),
-            "the leader's log is not durable yet"
-        );
+        assert_eq!(replica.high_watermark(), Offset(0), "the leader's log is not durable yet");
         replica.on_channel_opened(BrokerId(2), &mut Vec::new());
         assert_eq!(replica.next_message(BrokerId(2)).map(|next| next.from), Some(Offset(2)));
         replica.on_log_start_advanced(Offset(4));

@@ -26,7 +26,8 @@ impl Replica {
 
     /// Updates `may_lack_tombstones` from a newer state.
     pub(super) fn update_may_lack_tombstones(&mut self, state: &PartitionState, is_new_epoch: bool) {
-        let may_have_been_removed = state.follows_gap && is_new_epoch && self.log.start() < self.log.end();
+        let may_have_been_removed =
+            state.may_have_missed_states && is_new_epoch && self.log.start() < self.log.end();
         self.may_lack_tombstones =
             state.is_adding_compacted && (self.may_lack_tombstones || may_have_been_removed);
     }
@@ -68,8 +69,8 @@ mod tests {
             eligible_leader_replicas: Vec::new(),
             last_unclean_epoch: LeaderEpoch::UNKNOWN,
             is_adding_compacted: true,
-            successors: Vec::new(),
-            follows_gap: true,
+            replacement_replicas: Vec::new(),
+            may_have_missed_states: true,
         }
     }
 
@@ -111,13 +112,13 @@ mod tests {
 
     #[test]
     fn only_a_log_that_may_predate_a_removal_is_suspect() {
-        let without_gap = |epoch| PartitionState { follows_gap: false, ..adding(epoch) };
-        let elected = PartitionState { is_adding_compacted: false, ..without_gap(2) };
+        let no_missed_states = |epoch| PartitionState { may_have_missed_states: false, ..adding(epoch) };
+        let elected = PartitionState { is_adding_compacted: false, ..no_missed_states(2) };
         for (states, is_suspect) in [
             (vec![adding(1)], true),
-            (vec![adding(1), without_gap(2)], true),
+            (vec![adding(1), no_missed_states(2)], true),
             (vec![adding(0)], false),
-            (vec![adding(0), without_gap(1)], false),
+            (vec![adding(0), no_missed_states(1)], false),
             (vec![adding(1), elected], false),
         ] {
             assert_eq!(follower(0, &states).may_lack_tombstones(), is_suspect, "{states:?}");

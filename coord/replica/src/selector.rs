@@ -96,8 +96,8 @@ mod tests {
             eligible_leader_replicas: Vec::new(),
             last_unclean_epoch: LeaderEpoch::UNKNOWN,
             is_adding_compacted: false,
-            successors: Vec::new(),
-            follows_gap: false,
+            replacement_replicas: Vec::new(),
+            may_have_missed_states: false,
         };
         replica.on_state_changed(&state, MonotonicMs::default(), &mut Vec::new());
         assert_eq!(preferred(&replica, 5, "b"), None);

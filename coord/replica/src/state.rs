@@ -38,9 +38,9 @@ pub struct PartitionState {
     /// The adding replicas of a tiered partition whose leader is being removed. They do not copy uploaded
     /// records, so they join the ISR only after the leader has verified the remote copy of the records that
     /// it will delete.
-    pub successors: Vec<BrokerId>,
+    pub replacement_replicas: Vec<BrokerId>,
     /// The broker may have missed earlier states: it has just started, or has loaded a metadata snapshot.
-    pub follows_gap: bool,
+    pub may_have_missed_states: bool,
 }
 
 impl PartitionState {
@@ -69,8 +69,8 @@ impl PartitionState {
             min_insync_replicas: min_insync_replicas.min(partition.replicas.len()),
             last_unclean_epoch: partition.last_unclean_epoch,
             is_adding_compacted: false,
-            successors: Vec::new(),
-            follows_gap: false,
+            replacement_replicas: Vec::new(),
+            may_have_missed_states: false,
         }
     }
 
@@ -81,7 +81,7 @@ impl PartitionState {
 
     /// Whether the broker's replica is in the ISR or an eligible leader. Unless damaged, such a replica has
     /// every committed record.
-    pub fn is_eligible(&self, id: BrokerId) -> bool {
+    pub fn is_complete(&self, id: BrokerId) -> bool {
         self.in_sync_replicas.contains(&id) || self.eligible_leader_replicas.contains(&id)
     }
 

@@ -38,8 +38,8 @@ pub(super) fn leader(followers: &[(i32, i64)], in_sync: &[i32]) -> Replica {
         eligible_leader_replicas: Vec::new(),
         last_unclean_epoch: LeaderEpoch::UNKNOWN,
         is_adding_compacted: false,
-        successors: Vec::new(),
-        follows_gap: false,
+        replacement_replicas: Vec::new(),
+        may_have_missed_states: false,
     };
     let mut effects = Vec::new();
     replica.on_state_changed(&state, MonotonicMs::default(), &mut effects);

@@ -18,7 +18,7 @@ impl Replica {
     /// Updates `unverified_since` from a newer state. An unclean election leaves only the new leader
     /// complete, so the log of any replica that is complete now has been verified since.
     pub(super) fn update_unverified_since(&mut self, state: &PartitionState) {
-        self.unverified_since = match state.is_eligible(self.config.broker_id) {
+        self.unverified_since = match state.is_complete(self.config.broker_id) {
             true => LeaderEpoch::UNKNOWN,
             false => state.last_unclean_epoch,
         };
@@ -88,8 +88,8 @@ mod tests {
             min_insync_replicas: 1,
             last_unclean_epoch: ELECTION,
             is_adding_compacted: false,
-            successors: Vec::new(),
-            follows_gap: false,
+            replacement_replicas: Vec::new(),
+            may_have_missed_states: false,
         }
     }
 
@@ -141,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn an_empty_log_keeps_its_end_if_the_replica_is_eligible_or_no_election_was_unclean() {
+    fn an_empty_log_keeps_its_end_if_the_replica_is_complete_or_no_election_was_unclean() {
         for state in [
             PartitionState { in_sync_replicas: vec![LEADER, FOLLOWER], ..after_unclean_election() },
             PartitionState { eligible_leader_replicas: vec![FOLLOWER], ..after_unclean_election() },

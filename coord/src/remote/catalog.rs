@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use std::convert::Infallible;
 
 use protocol::ErrorCode;
-use storage::remote::{Manifest, ObjectId, family_of};
+use storage::remote::{Manifest, ObjectId, clone_family_id};
 use storage::{MonotonicMs, TopicIdPartition};
 
 use super::{CatalogRecord, Command, Garbage, GarbageKey};
@@ -23,7 +23,7 @@ pub type CatalogReply = Result<Option<Manifest>, ErrorCode>;
 
 /// The catalog entries for one partition of a clone family: a topic, its clones and its restored copies.
 #[derive(Debug, Clone, Default)]
-pub struct Family {
+pub struct CloneFamily {
     /// The manifests that have not been removed.
     pub manifests: BTreeMap<TopicIdPartition, Manifest>,
     /// Objects that await deletion.
@@ -127,9 +127,9 @@ impl Catalog {
     }
 
     /// The manifests and the garbage that may share objects with the partition, including its own.
-    pub fn family(&self, id: TopicIdPartition) -> Family {
+    pub fn clone_family(&self, id: TopicIdPartition) -> CloneFamily {
         let member = |rest| TopicIdPartition {
-            topic_id: uuid::Uuid::from_u64_pair(family_of(id.topic_id), rest),
+            topic_id: uuid::Uuid::from_u64_pair(clone_family_id(id.topic_id), rest),
             ..id
         };
         let (first, last) = (member(0), member(u64::MAX));
@@ -141,7 +141,7 @@ impl Catalog {
         let manifests =
             self.manifests.range(first..=last).filter(|(other, _)| other.partition == id.partition);
         let garbage = self.garbage.range(keys).filter(|(key, _)| key.id.partition == id.partition);
-        Family {
+        CloneFamily {
             manifests: manifests.map(|(id, manifest)| (*id, manifest.clone())).collect(),
             garbage: garbage.map(|(key, garbage)| (*key, garbage.clone())).collect(),
         }

@@ -8,6 +8,6 @@ mod catalog;
 mod record;
 mod step;
 
-pub use catalog::{Catalog, CatalogReply, Family};
+pub use catalog::{Catalog, CatalogReply, CloneFamily};
 pub use record::{CatalogRecord, Command, Garbage, GarbageKey};
 pub use step::{Leadership, PackRequest, Report, Step};

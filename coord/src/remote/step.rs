@@ -78,7 +78,7 @@ pub struct Report {
     /// The packs that contain the logs.
     pub packs: Vec<PackId>,
     /// See [`Point::discarded`](storage::remote::Point::discarded).
-    pub discarded: Vec<storage::remote::Discarded>,
+    pub discarded: Vec<storage::remote::DiscardedGeneration>,
     /// Whether clients have stored znodes. Set only by the shard that hosts the tree.
     pub has_znodes: Option<bool>,
     /// See [`Point::topic_defaults`](storage::remote::Point::topic_defaults).

@@ -5,7 +5,7 @@ use std::ops::Range;
 use protocol::ErrorCode;
 use storage::MonotonicMs;
 
-use super::window::{Event, HolderId, SharePartition, Slot};
+use super::window::{Event, HolderId, RecordState, SharePartition};
 use crate::group::share::state::ArchiveCause;
 
 /// The maximum number of parsed runs. It exceeds the number of runs that the in-flight records can form.
@@ -82,17 +82,17 @@ impl SharePartition {
     ) -> Result<(), ErrorCode> {
         let mut held = Vec::with_capacity(acks.0.len());
         for (offsets, kind) in &acks.0 {
-            if offsets.end > self.slots.end() {
-                return Err(if self.unfinished == 0 {
+            if offsets.end > self.states.end() {
+                return Err(if self.in_flight == 0 {
                     ErrorCode::INVALID_RECORD_STATE
                 } else {
                     ErrorCode::INVALID_REQUEST
                 });
             }
             let is_allowed = *kind != AckType::Renew || self.config.may_renew;
-            for (range, slot) in self.slots.within(offsets.clone()) {
-                match slot {
-                    Slot::Acquired { deliveries, holder, .. } if holder == session && is_allowed => {
+            for (range, state) in self.states.within(offsets.clone()) {
+                match state {
+                    RecordState::Acquired { deliveries, holder, .. } if holder == session && is_allowed => {
                         held.push((range, deliveries, *kind))
                     }
                     _ => return Err(ErrorCode::INVALID_RECORD_STATE),
@@ -101,19 +101,19 @@ impl SharePartition {
         }
         for (range, deliveries, kind) in held {
             match kind {
-                AckType::Gap => self.set(range, Slot::Finished),
+                AckType::Gap => self.set(range, RecordState::Finished),
                 AckType::Accept => {
                     self.count(Event::Accepted, &range);
-                    self.set(range, Slot::Finished);
+                    self.set(range, RecordState::Finished);
                 }
                 AckType::Release => self.release(range, deliveries, Event::Released, now),
                 AckType::Reject => self.discard(range, deliveries, ArchiveCause::Rejected),
                 AckType::Renew => self.set(
                     range,
-                    Slot::Acquired {
+                    RecordState::Acquired {
                         deliveries,
                         holder: session,
-                        until: now + i64::from(self.config.lock_ms),
+                        until: now + i64::from(self.config.lock_duration_ms),
                     },
                 ),
             }

@@ -5,7 +5,7 @@ use std::ops::Range;
 
 use storage::MonotonicMs;
 
-use super::window::{Event, HolderId, SharePartition, Slot};
+use super::window::{Event, HolderId, RecordState, SharePartition};
 use crate::coordinator::Now;
 use crate::group::share::state::ArchiveCause;
 
@@ -18,7 +18,7 @@ const EXPIRY_CHECK_MS: i64 = 500;
 /// The maximum lag of the validated clock (`Now::validated`) at which batches still expire by the wall clock.
 /// That clock is updated only periodically, and waiting for it would stall a queue whose backlog is as old as
 /// its TTL.
-const PROVEN_CLOCK_LAG_MS: i64 = 60_000;
+const VALIDATED_CLOCK_LAG_MS: i64 = 60_000;
 
 /// The remaining acquisition limits of one fetch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -55,7 +55,7 @@ impl SharePartition {
     /// The number of records beyond the share-partition end offset that may be acquired. Acknowledged and
     /// archived records do not count against the limit, so a slow record does not stall the partition.
     fn capacity(&self) -> i64 {
-        if self.delayed_until.is_some() { 0 } else { self.config.max_unfinished - self.unfinished }
+        if self.delayed_until.is_some() { 0 } else { self.config.max_in_flight - self.in_flight }
     }
 
     /// The first run within `offsets` that can be acquired.
@@ -63,9 +63,11 @@ impl SharePartition {
         if let Some((first_delayed, _)) = self.delayed_until {
             offsets.end = offsets.end.min(first_delayed).max(offsets.start);
         }
-        let end = self.slots.end();
-        let available =
-            self.slots.within(offsets.clone()).find(|(_, slot)| matches!(slot, Slot::Available { .. }));
+        let end = self.states.end();
+        let available = self
+            .states
+            .within(offsets.clone())
+            .find(|(_, state)| matches!(state, RecordState::Available { .. }));
         let run = available.map_or(end..offsets.end.min(end + self.capacity()), |(range, _)| range);
         Some(run).filter(|run| !run.is_empty() && run.start >= offsets.start && !self.config.is_paused)
     }
@@ -73,9 +75,9 @@ impl SharePartition {
     /// The available runs within `offsets`, including records beyond the share-partition end offset, with
     /// their delivery counts.
     fn available(&self, offsets: Range<i64>) -> Vec<(Range<i64>, i16)> {
-        let above = offsets.contains(&self.slots.end()).then(|| (self.slots.end()..offsets.end, 0));
-        let within = self.slots.within(offsets).filter_map(|(range, slot)| match slot {
-            Slot::Available { deliveries } => Some((range, deliveries)),
+        let above = offsets.contains(&self.states.end()).then(|| (self.states.end()..offsets.end, 0));
+        let within = self.states.within(offsets).filter_map(|(range, state)| match state {
+            RecordState::Available { deliveries } => Some((range, deliveries)),
             _ => None,
         });
         within.chain(above).collect()
@@ -84,7 +86,7 @@ impl SharePartition {
     /// Archives offsets that have nothing to deliver: gaps, control batches and aborted records.
     pub fn skip(&mut self, offsets: Range<i64>) {
         for (range, _) in self.available(offsets) {
-            self.set(range, Slot::Finished);
+            self.set(range, RecordState::Finished);
         }
     }
 
@@ -92,7 +94,7 @@ impl SharePartition {
     pub fn skip_deleted(&mut self, log_start_offset: i64) {
         for (range, _) in self.available(0..log_start_offset) {
             self.count(Event::Deleted, &range);
-            self.set(range, Slot::Finished);
+            self.set(range, RecordState::Finished);
         }
     }
 
@@ -109,13 +111,13 @@ impl SharePartition {
             && now.wall.0.saturating_sub(batch.timestamp_ms) > self.config.ttl_ms;
         // After a long outage or a clock jump the expiry is uncertain, so neither deliver nor drop the batch
         // yet.
-        if is_expired && now.wall.0 - now.proven.0 > PROVEN_CLOCK_LAG_MS {
+        if is_expired && now.wall.0 - now.validated.0 > VALIDATED_CLOCK_LAG_MS {
             self.delay(batch.offsets.start, now.monotonic + EXPIRY_CHECK_MS);
             return false;
         }
         let mut has_acquired = false;
         for (mut range, deliveries) in self.available(batch.offsets.clone()) {
-            if range.start == self.slots.end() {
+            if range.start == self.states.end() {
                 range.end = range.end.min(range.start + self.admit(batch, budget, now));
             }
             if range.is_empty() || budget.records <= 0 || self.config.is_paused {
@@ -133,9 +135,10 @@ impl SharePartition {
             if range.is_empty() {
                 break;
             }
-            let (deliveries, until) = (deliveries + 1, now.monotonic + i64::from(self.config.lock_ms));
+            let (deliveries, until) =
+                (deliveries + 1, now.monotonic + i64::from(self.config.lock_duration_ms));
             self.count(Event::Delivered, &range);
-            self.set(range.clone(), Slot::Acquired { deliveries, holder: budget.holder, until });
+            self.set(range.clone(), RecordState::Acquired { deliveries, holder: budget.holder, until });
             match acquired
                 .last_mut()
                 .filter(|last| (last.offsets.end, last.deliveries) == (range.start, deliveries))
@@ -162,7 +165,7 @@ impl SharePartition {
     fn admit(&mut self, batch: &Batch, budget: &FetchBudget, now: Now) -> i64 {
         let early_ms = batch.timestamp_ms.saturating_add(self.config.delay_ms).saturating_sub(now.wall.0);
         if self.config.delay_ms > 0 && early_ms > 0 {
-            self.delay(self.slots.end(), now.monotonic + early_ms.min(DELAY_CHECK_MS));
+            self.delay(self.states.end(), now.monotonic + early_ms.min(DELAY_CHECK_MS));
         }
         match self.capacity() {
             capacity if capacity <= 0 || budget.is_strict => capacity,

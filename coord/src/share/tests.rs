@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use proptest::prelude::*;
 use protocol::ErrorCode;
-use storage::{MonotonicMs, ProvenWallClockMs, WallClockMs};
+use storage::{MonotonicMs, ValidatedWallClockMs, WallClockMs};
 
 use super::AckType::{Accept, Reject, Release, Renew};
 use super::*;
@@ -22,7 +22,7 @@ struct Leader {
     partition: SharePartition,
     stored: Ranges<Progress>,
     now: MonotonicMs,
-    unproven_ms: i64,
+    validated_lag_ms: i64,
 }
 
 impl Leader {
@@ -30,14 +30,14 @@ impl Leader {
         let mut config = ShareConfig::from_configs(&BTreeMap::new(), &GroupConfig::default());
         configure(&mut config);
         let (stored, now) = (Ranges::new(0), MonotonicMs(0));
-        Leader { partition: SharePartition::new(&stored, config, now), stored, now, unproven_ms: 0 }
+        Leader { partition: SharePartition::new(&stored, config, now), stored, now, validated_lag_ms: 0 }
     }
 
     fn fetch_as(&mut self, holder: u64, records: i64, is_strict: bool) -> Vec<(Range<i64>, i16)> {
         let now = Now {
             monotonic: self.now,
             wall: WallClockMs(self.now.0),
-            proven: ProvenWallClockMs(self.now.0 - self.unproven_ms),
+            validated: ValidatedWallClockMs(self.now.0 - self.validated_lag_ms),
         };
         let mut budget =
             FetchBudget { holder: HolderId(holder), records, is_strict, batch_size: 20, is_first: true };
@@ -95,7 +95,7 @@ fn only_the_batch_optimized_mode_rounds_up() {
 
 #[test]
 fn a_slow_record_does_not_stall_the_window_and_a_full_window_still_redelivers() {
-    let mut leader = Leader::new(|config| config.max_unfinished = 10);
+    let mut leader = Leader::new(|config| config.max_in_flight = 10);
     assert_eq!(leader.fetch(50), [(0..10, 1)]);
     leader.ack(1, 1..10, Accept).unwrap();
     assert_eq!(leader.fetch(50), [(10..19, 1)]);
@@ -171,16 +171,16 @@ fn a_reject_on_the_last_delivery_is_stored_as_a_reject() {
 }
 
 #[test]
-fn records_that_expired_during_an_outage_wait_until_the_clock_is_proven() {
+fn records_that_expired_during_an_outage_wait_until_the_clock_is_validated() {
     let mut leader = Leader::new(|config| config.ttl_ms = 1_000);
     leader.fetch(5);
-    leader.unproven_ms = 7_200_000;
+    leader.validated_lag_ms = 7_200_000;
     leader.advance(7_200_000);
     assert_eq!(
-        (leader.fetch(50), leader.partition.next_acquirable(0..LOG_END), leader.partition.unfinished()),
+        (leader.fetch(50), leader.partition.next_acquirable(0..LOG_END), leader.partition.in_flight()),
         (vec![], None, 5)
     );
-    leader.unproven_ms = 0;
+    leader.validated_lag_ms = 0;
     leader.advance(1_000);
     assert_eq!(leader.fetch(50), []);
     assert_eq!(leader.partition.take_events()[Event::Expired as usize], 100);
@@ -189,7 +189,7 @@ fn records_that_expired_during_an_outage_wait_until_the_clock_is_proven() {
 #[test]
 fn the_backoff_doubles_up_to_its_limit() {
     let mut leader = Leader::new(|config| {
-        (config.backoff_ms, config.backoff_max_ms, config.max_unfinished) = (100, 300, 1)
+        (config.backoff_ms, config.backoff_max_ms, config.max_in_flight) = (100, 300, 1)
     });
     leader.fetch(1);
     for (wait_ms, deliveries) in [(100, 2), (200, 3), (300, 4)] {
@@ -216,13 +216,13 @@ fn deleted_records_are_skipped_unless_they_are_locked() {
     leader.fetch(5);
     leader.partition.skip_deleted(42);
     assert_eq!(leader.fetch(3), [(42..45, 1)]);
-    assert_eq!((leader.partition.unfinished(), leader.ack(1, 0..5, Accept)), (8, Ok(())));
+    assert_eq!((leader.partition.in_flight(), leader.ack(1, 0..5, Accept)), (8, Ok(())));
 }
 
 proptest! {
     #[test]
     fn every_record_is_finished_once_despite_failed_writes_and_failovers(steps in prop::collection::vec((0..12u8, 1..4u64, 1..12i64), 0..150)) {
-        let mut leader = Leader::new(|config| (config.max_unfinished, config.dead_letter_topic) = (30, Some("dlq.t".into())));
+        let mut leader = Leader::new(|config| (config.max_in_flight, config.dead_letter_topic) = (30, Some("dlq.t".into())));
         let (mut locks, mut accepted, mut durable) = (BTreeMap::new(), BTreeSet::new(), BTreeSet::new());
         let drain = [(9, 1, 1), (0, 1, 1), (3, 1, 0), (7, 1, 1)].repeat(LOG_END as usize + 2);
         for (step, holder, number) in steps.into_iter().chain(drain) {
@@ -257,6 +257,6 @@ proptest! {
             }
             prop_assert_eq!(leader.stored.finished_count(), durable.len() as i64);
         }
-        prop_assert_eq!((leader.stored.start(), leader.partition.unfinished()), (LOG_END, 0));
+        prop_assert_eq!((leader.stored.start(), leader.partition.in_flight()), (LOG_END, 0));
     }
 }

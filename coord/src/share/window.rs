@@ -14,7 +14,7 @@ use crate::group::share::state::{ArchiveCause, Progress};
 pub struct HolderId(pub u64);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Slot {
+pub(super) enum RecordState {
     Available {
         deliveries: i16,
     },
@@ -39,9 +39,9 @@ pub(super) enum Slot {
     Finished,
 }
 
-impl Default for Slot {
+impl Default for RecordState {
     fn default() -> Self {
-        Slot::Available { deliveries: 0 }
+        RecordState::Available { deliveries: 0 }
     }
 }
 
@@ -76,8 +76,8 @@ impl Event {
 #[derive(Debug)]
 pub struct SharePartition {
     pub(super) config: ShareConfig,
-    pub(super) slots: Ranges<Slot>,
-    pub(super) unfinished: i64,
+    pub(super) states: Ranges<RecordState>,
+    pub(super) in_flight: i64,
     /// The first delayed offset, and the time until which records from that offset on are not delivered.
     pub(super) delayed_until: Option<(i64, MonotonicMs)>,
     /// The changes for the next write.
@@ -90,11 +90,11 @@ pub struct SharePartition {
 impl SharePartition {
     /// Resumes from the stored state. Retry backoffs start again.
     pub fn new(stored: &Ranges<Progress>, config: ShareConfig, now: MonotonicMs) -> Self {
-        let slots = Ranges::new(stored.start());
+        let states = Ranges::new(stored.start());
         let mut partition = SharePartition {
             config,
-            slots,
-            unfinished: 0,
+            states,
+            in_flight: 0,
             delayed_until: None,
             changes: None,
             next_write: 1,
@@ -102,17 +102,19 @@ impl SharePartition {
             events: Default::default(),
         };
         for (range, progress) in stored.iter() {
-            let slot = match progress {
-                Progress::Available(..=0) => Slot::default(),
-                Progress::Available(deliveries) => Slot::Waiting {
+            let state = match progress {
+                Progress::Available(..=0) => RecordState::default(),
+                Progress::Available(deliveries) => RecordState::Waiting {
                     deliveries,
                     write: 0,
                     until: now + partition.config.retry_delay_ms(deliveries, now.0),
                 },
-                Progress::Archiving(deliveries, cause) => Slot::Archiving { deliveries, cause, write: 0 },
-                Progress::Finished => Slot::Finished,
+                Progress::Archiving(deliveries, cause) => {
+                    RecordState::Archiving { deliveries, cause, write: 0 }
+                }
+                Progress::Finished => RecordState::Finished,
             };
-            partition.set(range, slot);
+            partition.set(range, state);
         }
         partition.changes = None;
         partition
@@ -127,8 +129,8 @@ impl SharePartition {
         if config == self.config {
             return;
         }
-        self.slots.update(self.slots.start()..self.slots.end(), |_, slot| match slot {
-            Slot::Waiting { deliveries, write, until } => Slot::Waiting {
+        self.states.update(self.states.start()..self.states.end(), |_, state| match state {
+            RecordState::Waiting { deliveries, write, until } => RecordState::Waiting {
                 deliveries,
                 write,
                 until: until.min(now + config.retry_delay_ms(deliveries, now.0)),
@@ -139,13 +141,13 @@ impl SharePartition {
     }
 
     /// The number of records in the window that are neither acknowledged nor archived.
-    pub fn unfinished(&self) -> i64 {
-        self.unfinished
+    pub fn in_flight(&self) -> i64 {
+        self.in_flight
     }
 
     /// The estimated memory of the window and its changes, in bytes.
     pub fn bytes(&self) -> usize {
-        96 * self.slots.run_count()
+        96 * self.states.run_count()
     }
 
     /// The number of records for each [`Event`] since the last call.
@@ -159,32 +161,32 @@ impl SharePartition {
 
     /// Sets the state of `range`, which must contain no finished record, and must begin within the window or
     /// at its end. All state transitions go through this method.
-    pub(super) fn set(&mut self, range: Range<i64>, slot: Slot) {
-        let progress = match slot {
-            Slot::Available { .. } | Slot::Acquired { .. } => None,
-            Slot::Waiting { deliveries, .. } => Some(Progress::Available(deliveries)),
-            Slot::Archiving { deliveries, cause, .. } => Some(Progress::Archiving(deliveries, cause)),
-            Slot::Finished => Some(Progress::Finished),
+    pub(super) fn set(&mut self, range: Range<i64>, state: RecordState) {
+        let progress = match state {
+            RecordState::Available { .. } | RecordState::Acquired { .. } => None,
+            RecordState::Waiting { deliveries, .. } => Some(Progress::Available(deliveries)),
+            RecordState::Archiving { deliveries, cause, .. } => Some(Progress::Archiving(deliveries, cause)),
+            RecordState::Finished => Some(Progress::Finished),
         };
         if let Some(progress) = progress {
             self.changes().update(range.clone(), |_, _| progress);
         }
-        assert!((self.slots.start()..=self.slots.end()).contains(&range.start), "the window has no holes");
-        self.unfinished += (range.end - self.slots.end()).max(0);
-        self.unfinished -= if slot == Slot::Finished { range.end - range.start } else { 0 };
-        self.slots.update(range, |_, before| {
-            assert!(before != Slot::Finished, "a finished record stays finished");
-            slot
+        assert!((self.states.start()..=self.states.end()).contains(&range.start), "the window has no holes");
+        self.in_flight += (range.end - self.states.end()).max(0);
+        self.in_flight -= if state == RecordState::Finished { range.end - range.start } else { 0 };
+        self.states.update(range, |_, before| {
+            assert!(before != RecordState::Finished, "a finished record stays finished");
+            state
         });
-        self.slots.skip(Slot::Finished);
+        self.states.skip(RecordState::Finished);
     }
 
     pub(super) fn select(
         &self,
         range: Range<i64>,
-        predicate: impl Fn(Slot) -> bool,
-    ) -> Vec<(Range<i64>, Slot)> {
-        self.slots.within(range).filter(|(_, slot)| predicate(*slot)).collect()
+        predicate: impl Fn(RecordState) -> bool,
+    ) -> Vec<(Range<i64>, RecordState)> {
+        self.states.within(range).filter(|(_, state)| predicate(*state)).collect()
     }
 
     /// Ends a delivery that has failed.
@@ -194,7 +196,7 @@ impl SharePartition {
             return self.discard(range, deliveries, ArchiveCause::Exhausted);
         }
         let until = now + self.config.retry_delay_ms(deliveries, now.0);
-        self.set(range, Slot::Waiting { deliveries, write: self.next_write, until });
+        self.set(range, RecordState::Waiting { deliveries, write: self.next_write, until });
     }
 
     /// Stops delivering the records. They become dead letters if a dead letter topic is configured.
@@ -205,26 +207,30 @@ impl SharePartition {
             ArchiveCause::Expired => Event::Expired,
         };
         self.count(event, &range);
-        let archiving = Slot::Archiving { deliveries, cause, write: self.next_write };
-        self.set(range, if self.config.dead_letter_topic.is_some() { archiving } else { Slot::Finished });
+        let archiving = RecordState::Archiving { deliveries, cause, write: self.next_write };
+        self.set(
+            range,
+            if self.config.dead_letter_topic.is_some() { archiving } else { RecordState::Finished },
+        );
     }
 
     /// Releases the records of a session that has ended. The delivery is counted, or else a record that
     /// crashes its consumer would be redelivered forever.
     pub fn release_all(&mut self, session: HolderId, now: MonotonicMs) {
-        for (range, slot) in self
-            .select(0..i64::MAX, |slot| matches!(slot, Slot::Acquired { holder, .. } if holder == session))
-        {
-            if let Slot::Acquired { deliveries, .. } = slot {
+        for (range, state) in self.select(
+            0..i64::MAX,
+            |state| matches!(state, RecordState::Acquired { holder, .. } if holder == session),
+        ) {
+            if let RecordState::Acquired { deliveries, .. } = state {
                 self.release(range, deliveries, Event::Released, now);
             }
         }
     }
 
-    fn deadline_of(&self, slot: Slot) -> MonotonicMs {
-        match slot {
-            Slot::Acquired { until, .. } => until,
-            Slot::Waiting { write, until, .. } if write <= self.durable_write => until,
+    fn deadline_of(&self, state: RecordState) -> MonotonicMs {
+        match state {
+            RecordState::Acquired { until, .. } => until,
+            RecordState::Waiting { write, until, .. } if write <= self.durable_write => until,
             _ => MonotonicMs::NEVER,
         }
     }
@@ -234,16 +240,20 @@ impl SharePartition {
         self.delayed_until.take_if(|(_, until)| *until <= now);
         let (mut next, mut due) =
             (self.delayed_until.map_or(MonotonicMs::NEVER, |(_, until)| until), Vec::new());
-        for (range, slot) in self.slots.iter() {
-            match self.deadline_of(slot) {
-                deadline if deadline <= now => due.push((range, slot)),
+        for (range, state) in self.states.iter() {
+            match self.deadline_of(state) {
+                deadline if deadline <= now => due.push((range, state)),
                 deadline => next = next.min(deadline),
             }
         }
-        for (range, slot) in due {
-            match slot {
-                Slot::Acquired { deliveries, .. } => self.release(range, deliveries, Event::TimedOut, now),
-                Slot::Waiting { deliveries, .. } => self.set(range, Slot::Available { deliveries }),
+        for (range, state) in due {
+            match state {
+                RecordState::Acquired { deliveries, .. } => {
+                    self.release(range, deliveries, Event::TimedOut, now)
+                }
+                RecordState::Waiting { deliveries, .. } => {
+                    self.set(range, RecordState::Available { deliveries })
+                }
                 _ => {}
             }
         }
@@ -252,8 +262,8 @@ impl SharePartition {
 
     /// The records whose dead letters are due, with their delivery counts.
     pub fn dead_letters(&self) -> impl Iterator<Item = (Range<i64>, i16, ArchiveCause)> {
-        self.slots.iter().filter_map(|(range, slot)| match slot {
-            Slot::Archiving { deliveries, cause, write } if write <= self.durable_write => {
+        self.states.iter().filter_map(|(range, state)| match state {
+            RecordState::Archiving { deliveries, cause, write } if write <= self.durable_write => {
                 Some((range, deliveries, cause))
             }
             _ => None,
@@ -262,11 +272,11 @@ impl SharePartition {
 
     /// Archives a range from [`dead_letters`](Self::dead_letters) once its dead letters are durable.
     pub fn archive(&mut self, range: Range<i64>) {
-        self.set(range, Slot::Finished);
+        self.set(range, RecordState::Finished);
     }
 
     fn changes(&mut self) -> &mut Ranges<Progress> {
-        self.changes.get_or_insert_with(|| Ranges::new(self.slots.start()))
+        self.changes.get_or_insert_with(|| Ranges::new(self.states.start()))
     }
 
     /// Forces a write even without changes, to verify that this leader still owns the state. Returns the
@@ -289,7 +299,7 @@ impl SharePartition {
     /// Begins the next write, if there are changes. The previous one must have ended.
     pub fn begin_write(&mut self) -> Option<Ranges<Progress>> {
         let mut changes = self.changes.take()?;
-        changes.advance(self.slots.start());
+        changes.advance(self.states.start());
         self.next_write += 1;
         Some(changes)
     }

@@ -178,8 +178,12 @@ impl TransactionCoordinator {
         }
         let entry = self.ids.get_mut(&id).expect("the id has an unfinished transaction");
         entry.waiters.push((token, request, deadline_ms));
-        let earliest =
-            entry.waiters.iter().map(|(.., deadline_ms)| *deadline_ms).min().expect("a waiter was just added");
+        let earliest = entry
+            .waiters
+            .iter()
+            .map(|(.., deadline_ms)| *deadline_ms)
+            .min()
+            .expect("a waiter was just added");
         self.timers.schedule(Timer::Waiters(id), earliest);
         Output::default()
     }
@@ -246,7 +250,7 @@ impl TransactionCoordinator {
 
     /// Writes tombstones for idle ids, except those with an unfinished transaction.
     fn expire(&mut self) -> Output {
-        let oldest_ms = self.now.proven.0 - self.config.transactional_id_expiration_ms;
+        let oldest_ms = self.now.validated.0 - self.config.transactional_id_expiration_ms;
         let is_idle = |entry: &&Entry| {
             let transaction = &entry.transaction;
             let is_inactive =

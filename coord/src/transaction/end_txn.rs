@@ -120,7 +120,7 @@ impl TransactionCoordinator {
         };
         let next = Transaction { last_producer_epoch: producer.epoch, ..next };
         let mut output =
-            Output::reply(token, TransactionReply::Done(next.successor(self.config.first_epoch)));
+            Output::reply(token, TransactionReply::Done(next.next_producer(self.config.first_epoch)));
         match next.state {
             TransactionState::Ongoing => output.extend(self.prepare(id, next, is_commit)),
             _ => output.records.push(self.state_record(id, self.completed_state(next, is_commit))),

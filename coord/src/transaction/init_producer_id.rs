@@ -19,7 +19,7 @@ impl TransactionCoordinator {
         expected: Option<Producer>,
         spare_producer_id: Option<i64>,
         token: ReplyToken,
-        until_ms: MonotonicMs,
+        deadline_ms: MonotonicMs,
     ) -> Output {
         let reject = |code| Output::reply(token, TransactionReply::Rejected(code));
         if timeout_ms <= 0 || timeout_ms > self.config.transaction_max_timeout_ms {
@@ -47,7 +47,7 @@ impl TransactionCoordinator {
                 let key = std::rc::Rc::clone(key);
                 let mut output = self.fence(id, expected.is_some());
                 let retry = Request::Init { timeout_ms, expected, spare_producer_id };
-                output.extend(self.wait(key, retry, token, until_ms));
+                output.extend(self.wait(key, retry, token, deadline_ms));
                 return output;
             }
             TransactionState::Empty if is_behind => {

@@ -5,7 +5,7 @@ use std::cell::Cell;
 use std::rc::Rc;
 
 use super::api::Partitions;
-use crate::reserve::{Demand, Reserve};
+use crate::reserve::{MemoryRequest, Reserve};
 use crate::security::Principal;
 
 /// The maximum length of a transactional id: the key of its record is a string with a 16-bit length.
@@ -64,7 +64,7 @@ impl MemoryUsage {
         let (bytes, used) = (Memory::estimate(id, &Partitions::new()).ids, self.get().ids);
         self.id_reserve.admits(
             principal,
-            Demand {
+            MemoryRequest {
                 bytes,
                 used,
                 limit,

@@ -93,7 +93,7 @@ impl TransactionCoordinator {
 
     /// Returns the state of an id after its transaction has completed.
     pub(super) fn completed_state(&self, transaction: Transaction, is_commit: bool) -> Transaction {
-        let producer = transaction.successor(self.config.first_epoch);
+        let producer = transaction.next_producer(self.config.first_epoch);
         let has_new_id = transaction.next_producer_id != NO_PRODUCER_ID;
         Transaction {
             state: if is_commit { TransactionState::CompleteCommit } else { TransactionState::CompleteAbort },

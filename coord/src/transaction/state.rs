@@ -96,7 +96,7 @@ pub struct Transaction {
 
 impl Transaction {
     /// The producer id and epoch to use once the prepared transaction completes.
-    pub fn successor(&self, first_epoch: i16) -> Producer {
+    pub fn next_producer(&self, first_epoch: i16) -> Producer {
         match self.next_producer_id {
             NO_PRODUCER_ID => self.producer,
             id => Producer { id, epoch: first_epoch },

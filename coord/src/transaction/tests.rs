@@ -5,7 +5,7 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 use protocol::ErrorCode;
-use storage::clock::{MonotonicMs, ProvenWallClockMs, WallClockMs};
+use storage::clock::{MonotonicMs, ValidatedWallClockMs, WallClockMs};
 
 use super::api::{Output, Partitions};
 use super::state::LAST_EPOCH;
@@ -56,7 +56,7 @@ impl Harness {
         Now {
             monotonic: MonotonicMs(self.now_ms),
             wall: WallClockMs(self.now_ms),
-            proven: ProvenWallClockMs(self.now_ms),
+            validated: ValidatedWallClockMs(self.now_ms),
         }
     }
 

@@ -24,7 +24,7 @@ use protocol::messages::sync_group::SyncGroupRequestAssignment;
 use protocol::messages::{
     HeartbeatRequest, JoinGroupRequest, LeaveGroupRequest, OffsetCommitRequest, SyncGroupRequest,
 };
-use storage::clock::{MonotonicMs, ProvenWallClockMs, WallClockMs};
+use storage::clock::{MonotonicMs, ValidatedWallClockMs, WallClockMs};
 
 const GROUPS: [&str; 2] = ["g", "h"];
 const MEMBERS: usize = 5;
@@ -159,7 +159,7 @@ impl World {
         Now {
             monotonic: MonotonicMs(self.now_ms),
             wall: WallClockMs(self.now_ms + self.wall_ahead_ms),
-            proven: ProvenWallClockMs(self.now_ms + self.wall_ahead_ms.min(0)),
+            validated: ValidatedWallClockMs(self.now_ms + self.wall_ahead_ms.min(0)),
         }
     }
 

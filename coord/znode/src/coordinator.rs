@@ -549,10 +549,10 @@ impl Coordinator for ZnodeCoordinator {
         match record {
             ZnodeRecord::Tree { secret } => self.secret = Some(*secret),
             ZnodeRecord::Node(path, state) => self.replay_node(path, state.as_ref()),
-            ZnodeRecord::ChildStats(path, family) => {
-                self.tree.set_child_stats(path, *family);
+            ZnodeRecord::ChildStats(path, stats) => {
+                self.tree.set_child_stats(path, *stats);
                 if self.is_loaded
-                    && family.is_some_and(|family| family.pzxid == self.replay_zxid)
+                    && stats.is_some_and(|stats| stats.pzxid == self.replay_zxid)
                     && let Some(acl) = self.tree.get(path).map(|node| node.state.acl)
                 {
                     self.fire_watches(path, EventKind::ChildrenChanged, self.replay_zxid, &acl);

@@ -204,7 +204,11 @@ impl Tree {
         }
         let mut sums = (0, 0, 0);
         add_up(&self.top, &mut sums);
-        assert_eq!((self.count, self.bytes, self.data_bytes), sums, "(count, bytes, data_bytes) differ from the tree");
+        assert_eq!(
+            (self.count, self.bytes, self.data_bytes),
+            sums,
+            "(count, bytes, data_bytes) differ from the tree"
+        );
     }
 
     /// Calls `visitor` for each node of the subtree at `path`, parents first and siblings in name order.

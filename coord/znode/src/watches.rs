@@ -138,7 +138,11 @@ impl Watches {
         }
         let indexed = self.by_connection().flat_map(|(id, paths)| paths.iter().map(move |path| (id, path)));
         assert_eq!(indexed.collect::<BTreeSet<_>>(), watched, "the two watch indexes differ");
-        assert_eq!((self.recursive, self.bytes), (recursive, bytes), "(recursive, bytes) differ from the index");
+        assert_eq!(
+            (self.recursive, self.bytes),
+            (recursive, bytes),
+            "(recursive, bytes) differ from the index"
+        );
     }
 
     /// The estimated memory usage.

@@ -50,15 +50,15 @@ pub fn apply<'a>(
     if draft.acl_bytes > ACL_BYTES_MAX {
         return Err(ErrorCode::QUOTA_EXCEEDED);
     }
-    let is_unstored = context.view.is_shared(op.path()) && draft.node(op.path()).is_none();
+    let is_virtual = context.view.is_shared(op.path()) && draft.node(op.path()).is_none();
     match op {
         Op::Create { flags, .. }
-            if is_unstored && !CreateMode::from_flags(*flags).is_some_and(CreateMode::is_sequential) =>
+            if is_virtual && !CreateMode::from_flags(*flags).is_some_and(CreateMode::is_sequential) =>
         {
             Err(ErrorCode::NODE_EXISTS)
         }
-        Op::Delete { .. } if is_unstored => Err(ErrorCode::NOT_EMPTY),
-        Op::Check { version, .. } if is_unstored => next_version(0, *version).map(|_| OpResult::Check),
+        Op::Delete { .. } if is_virtual => Err(ErrorCode::NOT_EMPTY),
+        Op::Check { version, .. } if is_virtual => next_version(0, *version).map(|_| OpResult::Check),
         Op::Create { kind, path, data, acl, flags, ttl_ms } => {
             let (path, stat) = create(draft, context, path, *data, acl, *flags, *ttl_ms)?;
             Ok(match *kind {

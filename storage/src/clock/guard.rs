@@ -1,6 +1,6 @@
 //! Protects time-based deletion from wall clock jumps. Performs no I/O.
 
-use super::{ProvenWallClockMs, WallClockMs};
+use super::{ValidatedWallClockMs, WallClockMs};
 
 /// The bounds of the probation period, for which the wall clock must run steadily after a jump before it is
 /// trusted again.
@@ -103,13 +103,13 @@ impl ClockGuard {
 
     /// Records a reading of both clocks, and returns the time to use for deletion. Called about once per
     /// second, and before each deletion.
-    pub fn observe(&mut self, wall: WallClockMs, boot_ms: i64) -> (ProvenWallClockMs, Option<ClockEvent>) {
+    pub fn observe(&mut self, wall: WallClockMs, boot_ms: i64) -> (ValidatedWallClockMs, Option<ClockEvent>) {
         let now = Reading { wall, boot_ms };
         let without_jump = self.trusted.expected_at(boot_ms);
         if self.trusted.is_consistent_with(now) {
             self.trusted = now;
             let event = self.pending_jump.take().map(|_| ClockEvent::Reverted);
-            return (ProvenWallClockMs(wall.0), event);
+            return (ValidatedWallClockMs(wall.0), event);
         }
         let event = match &mut self.pending_jump {
             Some(pending_jump) if pending_jump.latest.is_consistent_with(now) => {
@@ -117,7 +117,7 @@ impl ClockGuard {
                 if boot_ms.saturating_sub(pending_jump.since_boot_ms) >= self.probation_ms {
                     self.trusted = now;
                     self.pending_jump = None;
-                    return (ProvenWallClockMs(wall.0), Some(ClockEvent::Accepted));
+                    return (ValidatedWallClockMs(wall.0), Some(ClockEvent::Accepted));
                 }
                 None
             }
@@ -126,7 +126,7 @@ impl ClockGuard {
                 Some(ClockEvent::Jumped(self.trusted.jump_to(now)))
             }
         };
-        (ProvenWallClockMs(wall.min(without_jump).0), event)
+        (ValidatedWallClockMs(wall.min(without_jump).0), event)
     }
 }
 
@@ -162,9 +162,10 @@ mod tests {
             let leads = (0..ms / SECOND).map(|_| {
                 self.boot_ms += SECOND;
                 let true_ms = START_MS + self.boot_ms;
-                let (proven, event) = self.guard.observe(WallClockMs(true_ms + self.ahead_ms), self.boot_ms);
+                let (validated, event) =
+                    self.guard.observe(WallClockMs(true_ms + self.ahead_ms), self.boot_ms);
                 self.events.extend(event);
-                proven.0 - true_ms
+                validated.0 - true_ms
             });
             leads.max().unwrap()
         }

@@ -205,14 +205,14 @@ fn scan_in_parallel(dirs: &[PathBuf], file: &str) -> DiskResult<Vec<DirScan>> {
             thread.spawn_scoped(scope, move || scan(dirs)).map_err(|_| dirs)
         };
         let parts: Vec<_> = dirs.chunks(part).map(spawn).collect();
-        let mut all = Vec::with_capacity(dirs.len());
+        let mut scans = Vec::with_capacity(dirs.len());
         for part in parts {
-            all.extend(match part {
+            scans.extend(match part {
                 Ok(thread) => thread.join().expect("scanning a directory does not panic")?,
                 Err(dirs) => scan(dirs)?,
             });
         }
-        Ok(all)
+        Ok(scans)
     })
 }
 

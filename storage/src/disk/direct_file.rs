@@ -32,7 +32,7 @@ impl DirectFile {
         Self { handle, path: path.into(), disk }
     }
 
-    fn fail(&self, op: impl Into<DiskOperation>) -> impl FnOnce(io::Error) -> DiskError + '_ {
+    fn error_mapper(&self, op: impl Into<DiskOperation>) -> impl FnOnce(io::Error) -> DiskError + '_ {
         let op = op.into();
         move |source| DiskError::new(op, &self.path, source)
     }
@@ -46,7 +46,7 @@ impl DirectFile {
 
     /// Returns the file's length and its number of hard links.
     fn status(&self) -> DiskResult<(u64, u64)> {
-        sys::file_status(self.descriptor()).map_err(self.fail("stat"))
+        sys::file_status(self.descriptor()).map_err(self.error_mapper("stat"))
     }
 }
 
@@ -64,12 +64,12 @@ impl DiskFile for DirectFile {
                 file.write_rc_at(prefix.handle(), pos).await.map_err(io_error)
             }
         };
-        let written = written.map_err(self.fail("write"))?;
+        let written = written.map_err(self.error_mapper("write"))?;
         if written != len {
             // A full disk causes a short write, and only the next write would report ENOSPC. The rest is not
             // retried: the journal must never retry, and the flusher restarts from its own state.
             let message = format!("no space left: {written} of {len} bytes were written");
-            return Err(self.fail("write")(io::Error::new(io::ErrorKind::StorageFull, message)));
+            return Err(self.error_mapper("write")(io::Error::new(io::ErrorKind::StorageFull, message)));
         }
         Ok(())
     }
@@ -93,7 +93,7 @@ impl DiskFile for DirectFile {
                 })
             }
         };
-        let filled = filled.map_err(self.fail("read"))?.into_bytes();
+        let filled = filled.map_err(self.error_mapper("read"))?.into_bytes();
         let data = filled.slice(skip.min(filled.len())..filled.len().min(skip + len));
         // A short result must not pin a large buffer.
         Ok(if data.len() < aligned / 2 { Bytes::copy_from_slice(&data) } else { data })
@@ -108,7 +108,7 @@ impl DiskFile for DirectFile {
                 file.fdatasync().await.map_err(io_error)
             }
         };
-        synced.map_err(self.fail(DiskOperation::Sync("sync")))
+        synced.map_err(self.error_mapper(DiskOperation::Sync("sync")))
     }
 
     async fn preallocate(&self, len: u64) -> DiskResult<()> {
@@ -126,7 +126,7 @@ impl DiskFile for DirectFile {
             }
             outcome => outcome,
         }
-        .map_err(self.fail("preallocate"))
+        .map_err(self.error_mapper("preallocate"))
     }
 
     async fn truncate(&self, len: u64) -> DiskResult<()> {
@@ -137,7 +137,7 @@ impl DiskFile for DirectFile {
                 file.truncate(len).await.map_err(io_error)
             }
         }
-        .map_err(self.fail("truncate"))
+        .map_err(self.error_mapper("truncate"))
     }
 
     async fn len(&self) -> DiskResult<u64> {

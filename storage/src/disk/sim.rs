@@ -79,7 +79,7 @@ struct State {
     stopped: bool,
     /// Injected faults, as (operation, remaining successes, errno).
     faults: Vec<(SimOp, u64, i32)>,
-    lying_sync: bool,
+    ignores_syncs: bool,
     is_full: bool,
     /// Writes to files with this extension fail with ENOSPC.
     cow_extension: Option<&'static str>,
@@ -118,7 +118,7 @@ struct PendingChange {
     id: u64,
     change: Change,
     /// Whether the write has completed, so that a sync that starts now covers it.
-    returned: bool,
+    completed: bool,
     /// Written with O_DSYNC or synced, but queued behind an older change that is not durable.
     durable: bool,
 }
@@ -207,14 +207,14 @@ impl State {
     }
 
     /// Makes a change visible to readers, but not durable. Returns its id.
-    fn change(&mut self, id: InodeId, change: Change, returned: bool) -> u64 {
+    fn change(&mut self, id: InodeId, change: Change, completed: bool) -> u64 {
         self.next_change += 1;
         let change_id = self.next_change;
         let now_ms = self.now_ms;
         let inode = self.inode(id);
         inode.modified_ms = now_ms;
         change.apply(&mut inode.current, || true);
-        inode.unsynced.push(PendingChange { id: change_id, change, returned, durable: false });
+        inode.unsynced.push(PendingChange { id: change_id, change, completed, durable: false });
         change_id
     }
 
@@ -264,7 +264,7 @@ impl SimDisk {
             crash_at: None,
             stopped: false,
             faults: Vec::new(),
-            lying_sync: false,
+            ignores_syncs: false,
             is_full: false,
             cow_extension: None,
             free_space: 1 << 40,
@@ -362,8 +362,8 @@ impl SimDisk {
 
     /// Makes syncs and O_DSYNC writes succeed without making anything durable, to verify that tests detect
     /// data loss.
-    pub fn lie_about_syncs(&self) {
-        self.state.borrow_mut().lying_sync = true;
+    pub fn ignore_syncs(&self) {
+        self.state.borrow_mut().ignores_syncs = true;
     }
 
     /// Simulates a full disk: growing a file with [`DiskFile::preallocate`](super::DiskFile::preallocate) or
@@ -411,12 +411,12 @@ impl SimDisk {
     }
 
     /// Creates a durable hard link, like `cp -l`. The target directory need not exist.
-    pub fn link(&self, path: &Path, second: &Path) {
+    pub fn link(&self, path: &Path, link_path: &Path) {
         let state = &mut *self.state.borrow_mut();
         let id = state.lookup(path).expect("a file to link");
         state.has_links = true;
-        state.names.insert(second.to_owned(), id);
-        state.durable_names.insert(second.to_owned(), id);
+        state.names.insert(link_path.to_owned(), id);
+        state.durable_names.insert(link_path.to_owned(), id);
     }
 
     /// Flips bits of the byte at `pos` of a file, in both its current and its durable content.
@@ -470,11 +470,11 @@ impl SimDisk {
     ) -> DiskResult<R> {
         self.delay(SimOp::Meta).await;
         let state = &mut *self.state.borrow_mut();
-        let counted = state
+        let checked = state
             .begin_mutation()
             .and_then(|()| state.inject_fault(SimOp::Meta))
             .and_then(|()| state.check_alive());
-        counted.and_then(|()| work(state)).map_err(|source| DiskError::new(op, path, source))
+        checked.and_then(|()| work(state)).map_err(|source| DiskError::new(op, path, source))
     }
 }
 

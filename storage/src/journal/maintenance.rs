@@ -49,7 +49,7 @@ pub(super) async fn create<D: Disk>(
     let Inner { disk, dir, identity, .. } = inner;
     let should_zero_fill = || {
         let state = inner.state.borrow();
-        state.zero_fills && !state.ring.is_running_out()
+        state.zero_fills && !state.ring.needs_file_soon()
     };
     let new_path = dir.join(format!("{:020}{NEW_SUFFIX}", seq.0));
     let path = file_path(dir, seq);

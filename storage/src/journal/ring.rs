@@ -206,7 +206,7 @@ impl<F> Ring<F> {
     }
 
     /// Whether appends will soon be throttled unless a file becomes ready.
-    pub(crate) fn is_running_out(&self) -> bool {
+    pub(crate) fn needs_file_soon(&self) -> bool {
         let is_mostly_full = |used: &UsedFile<F>| used.tail > used.file.bytes / 8 * 5;
         self.ready.is_empty() && self.has_current && self.used.back().is_some_and(is_mostly_full)
     }

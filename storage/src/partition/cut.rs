@@ -41,7 +41,7 @@ impl<D: Disk> PartitionLog<D> {
     }
 
     /// Whether the log has a [`Cut`].
-    pub fn is_cut(&self) -> bool {
+    pub fn has_cut(&self) -> bool {
         self.inner.state.borrow().upload_limit().is_some()
     }
 

@@ -41,7 +41,7 @@ pub struct TimeEntry {
 pub struct SegmentIndex {
     offsets: Vec<OffsetEntry>,
     times: Vec<TimeEntry>,
-    last_indexed_end: u64,
+    last_indexed_position: u64,
     indexed_from: u64,
     max_timestamp: Option<TimeEntry>,
 }
@@ -112,7 +112,7 @@ impl IndexedBatch {
 impl SegmentIndex {
     /// An empty index that will hold batches from file position `from` on (0 for a new segment).
     pub fn starting_at(from: u64) -> Self {
-        Self { indexed_from: from, last_indexed_end: from, ..Self::default() }
+        Self { indexed_from: from, last_indexed_position: from, ..Self::default() }
     }
 
     /// The file position from which batches are indexed. If nonzero, the earlier part of the index has not
@@ -151,9 +151,9 @@ impl SegmentIndex {
         if newer && batch.max_timestamp >= 0 {
             self.max_timestamp = Some(TimeEntry { timestamp: batch.max_timestamp, relative_offset });
         }
-        if batch.position >= self.last_indexed_end + interval {
+        if batch.position >= self.last_indexed_position + interval {
             self.offsets.push(OffsetEntry { relative_offset, position: batch.position as u32 });
-            self.last_indexed_end = batch.position;
+            self.last_indexed_position = batch.position;
             if let Some(max) = self.max_timestamp
                 && self.times.last().is_none_or(|t| t.timestamp < max.timestamp)
             {
@@ -232,7 +232,7 @@ impl SegmentIndex {
                 front.times.push(*t);
             }
         }
-        front.last_indexed_end = front.last_indexed_end.max(self.last_indexed_end);
+        front.last_indexed_position = front.last_indexed_position.max(self.last_indexed_position);
         *self = front;
     }
 
@@ -294,7 +294,7 @@ impl SegmentIndex {
             index.times.push(e);
         }
         index.max_timestamp = index.times.last().copied();
-        index.last_indexed_end = index.offsets.last().map_or(0, |e| e.position as u64);
+        index.last_indexed_position = index.offsets.last().map_or(0, |e| e.position as u64);
         Some(index)
     }
 

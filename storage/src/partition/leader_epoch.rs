@@ -154,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn an_epoch_that_is_older_than_all_known_ended_where_the_log_starts() {
+    fn an_epoch_older_than_all_known_epochs_ends_at_the_log_start_offset() {
         let c = cache(&[(3, 70), (4, 80)]);
         for (start, end) in [(70, 70), (75, 75)] {
             let found = c.end_offset_for(LeaderEpoch(2), Offset(start), Offset(90));
@@ -176,7 +176,7 @@ mod tests {
     }
 
     #[test]
-    fn a_leaders_epoch_in_which_nothing_was_appended_begins_and_ends_at_the_end_of_the_log() {
+    fn a_current_epoch_without_batches_starts_and_ends_at_the_log_end_offset() {
         let stored = cache(&[(0, 0), (2, 10)]);
         let end_of = client_lookup(&stored, 5, 0);
         // The leaders of epochs 3 and 4 appended nothing either.
@@ -196,7 +196,7 @@ mod tests {
     }
 
     #[test]
-    fn an_empty_log_has_the_epoch_of_its_leader_and_a_followers_has_none() {
+    fn an_empty_log_reports_the_current_epoch_only_on_the_leader() {
         let empty = LeaderEpochCache::default();
         let leader_view = empty.client_view(Some(LeaderEpoch(0)), Offset(0));
         let end = leader_view.end_offset_for(LeaderEpoch(0), Offset(0), Offset(0));

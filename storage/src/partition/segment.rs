@@ -37,7 +37,7 @@ pub struct SegmentMeta {
     pub modified_ms: i64,
     /// Whether the file had another hard link, from a backup, when the store was opened. Such a file is never
     /// appended to.
-    pub is_shared: bool,
+    pub is_hard_linked: bool,
     /// Whether the segment has a transaction index file. The file's contents are ignored for the active
     /// segment.
     pub has_aborted: bool,
@@ -63,7 +63,7 @@ impl SegmentMeta {
             first_timestamp: None,
             created_ms: 0,
             modified_ms: 0,
-            is_shared: false,
+            is_hard_linked: false,
             has_aborted: false,
             aborted_crc: None,
             is_corrupt: false,
@@ -130,7 +130,7 @@ pub fn should_roll(
     config: &LogConfig,
     jitter_seed: u64,
 ) -> bool {
-    if active.is_shared {
+    if active.is_hard_linked {
         return true;
     }
     if active.size == 0 {

@@ -89,7 +89,7 @@ pub(crate) struct LogFields {
     pub log_start: Offset,
     /// The leader epoch, if this broker leads the partition according to the metadata.
     pub leadership_epoch: Option<LeaderEpoch>,
-    pub tier: Option<Box<super::tier::Tier>>,
+    pub tier: Option<Box<super::tier::TieringState>>,
     pub log_end: Offset,
     pub durable_end: Offset,
     pub high_watermark: Offset,
@@ -166,7 +166,7 @@ pub(crate) struct LogFields {
     /// Whether the directory may have files that were quarantined for a repair.
     pub has_damaged_files: bool,
     /// Whether checkpoints list the log's segments and damage, as in format version 2.
-    pub records_integrity: bool,
+    pub has_integrity_checkpoints: bool,
     /// The stashed copy, kept while the log is replicated again.
     pub stash: Option<Stash>,
     /// The checkpoint to preserve while the log is offline or being truncated.
@@ -319,7 +319,7 @@ impl LogFields {
         let transactions = self.transactions.get_or_insert_default();
         transactions.on_appended(batch, before, self.high_watermark, now_ms);
         if self.config.planted.has(PlantedBug::UnreplicatedMarkerCounts) {
-            transactions.forget_ended();
+            transactions.remove_ended();
         }
     }
 
@@ -459,7 +459,7 @@ impl LogState {
     }
 
     /// Returns the tiering state, creating it if necessary.
-    pub(crate) fn tier_mut(&mut self) -> &mut super::tier::Tier {
+    pub(crate) fn tier_mut(&mut self) -> &mut super::tier::TieringState {
         self.log.tier.get_or_insert_default()
     }
 
@@ -597,7 +597,7 @@ impl LogState {
     /// Records that the active segment's file is no longer shared with a backup.
     pub(crate) fn on_active_unshared(&mut self) {
         let active = self.log.segments.last_mut().expect("there is an active segment");
-        active.is_shared = false;
+        active.is_hard_linked = false;
         self.log.preallocated = active.size;
     }
 

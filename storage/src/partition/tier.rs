@@ -17,19 +17,19 @@ use crate::disk::Disk;
 use crate::partition::Seed;
 use crate::planted::PlantedBug;
 use crate::remote::{ChunkBuilder, Cursors, Downloads, Extent, Manifest, RemoteError};
-use crate::{LeaderEpoch, LogConfig, Offset, ProvenWallClockMs, ReadError, ShardStore, StorageError};
+use crate::{LeaderEpoch, LogConfig, Offset, ReadError, ShardStore, StorageError, ValidatedWallClockMs};
 
 /// The in-memory tiering state of a log.
 #[derive(Debug, Default)]
-pub(crate) struct Tier {
+pub(crate) struct TieringState {
     pub manifest: Option<Rc<Manifest>>,
     /// Whether the manifest was needed since the last `take_manifest_demand`.
     pub is_manifest_needed: bool,
     /// The offset below which records must be uploaded without delay, for local retention or
     /// `require_upload`.
-    pub needed_end: Offset,
+    pub required_upload_end: Offset,
     /// The end offset of the segment that is due for eviction under local retention.
-    pub due_end: Offset,
+    pub eviction_due_end: Offset,
     /// Set during an eviction: the chunks below this offset have just been verified.
     pub verified_end: Offset,
     /// Whether this leader was elected uncleanly and may lack records that the bucket has. The log serves no
@@ -79,17 +79,20 @@ impl<D: Disk> LogInner<D> {
         due_end: &mut Option<Offset>,
     ) -> RetentionDecision {
         let Some(tiering) = &config.tiering else { return decide(input, config) };
-        let (is_leader, is_low) = (state.leadership_epoch.is_some(), self.is_low_on_space());
+        let (is_leader, is_low_on_space) = (state.leadership_epoch.is_some(), self.is_low_on_space());
         let is_deleted = input.first_end <= state.log_start;
         // Evict a segment that still has records which compaction has removed from the bucket. The active
         // segment is not uploaded early for this reason.
-        let has_erased = config.cleanup_compact
+        let has_compacted_records = config.cleanup_compact
             && input.first.base_offset < state.log_start
             && (!input.first_is_active
                 || state.manifest().is_some_and(|manifest| input.first_end <= manifest.end));
         let retention_ms = if input.first.is_corrupt { -1 } else { tiering.local_retention_ms };
-        let retention_bytes =
-            if is_low || is_deleted || has_erased { 0 } else { tiering.local_retention_bytes };
+        let retention_bytes = if is_low_on_space || is_deleted || has_compacted_records {
+            0
+        } else {
+            tiering.local_retention_bytes
+        };
         let decision = decide(
             input,
             &LogConfig { cleanup_delete: true, retention_ms, retention_bytes, ..config.clone() },
@@ -102,7 +105,7 @@ impl<D: Disk> LogInner<D> {
             return decision;
         }
         // Unless space is low, followers evict only when the leader's local log start offset advances.
-        *due_end = (is_leader || is_low).then_some(input.first_end);
+        *due_end = (is_leader || is_low_on_space).then_some(input.first_end);
         RetentionDecision::Keep
     }
 
@@ -113,10 +116,10 @@ impl<D: Disk> LogInner<D> {
         // Do not request an upload during an eviction, or each eviction would trigger the next upload
         // immediately, however small.
         if tier.verified_end == Offset::ZERO {
-            tier.needed_end = tier.needed_end.max(end);
+            tier.required_upload_end = tier.required_upload_end.max(end);
         }
         tier.is_manifest_needed = true;
-        if std::mem::replace(&mut tier.due_end, end) != end {
+        if std::mem::replace(&mut tier.eviction_due_end, end) != end {
             self.shared.tiering_changed.wake();
         }
     }
@@ -182,8 +185,8 @@ impl<D: Disk> PartitionLog<D> {
     }
 
     /// Requests an immediate upload of the records below `end`.
-    pub fn require_tiered(&self, end: Offset) {
-        self.inner.state.borrow_mut().tier_mut().needed_end = self.needed_tiered_end().max(end);
+    pub fn require_upload(&self, end: Offset) {
+        self.inner.state.borrow_mut().tier_mut().required_upload_end = self.required_upload_end().max(end);
         self.wake_tiering();
     }
 
@@ -236,20 +239,20 @@ impl<D: Disk> PartitionLog<D> {
 
     /// The offset below which records must be uploaded without delay, for local retention or
     /// `require_upload`.
-    pub fn needed_tiered_end(&self) -> Offset {
-        self.inner.state.borrow().tier.as_ref().map_or(Offset::ZERO, |tier| tier.needed_end)
+    pub fn required_upload_end(&self) -> Offset {
+        self.inner.state.borrow().tier.as_ref().map_or(Offset::ZERO, |tier| tier.required_upload_end)
     }
 
     /// The offsets that are due for eviction under local retention, once all of them are uploaded.
     pub fn due_eviction(&self) -> Option<Range<Offset>> {
         let state = self.inner.state.borrow();
-        let (end, tiered_end) = (state.tier.as_ref()?.due_end, state.manifest()?.end);
+        let (end, tiered_end) = (state.tier.as_ref()?.eviction_due_end, state.manifest()?.end);
         (state.log_start < end && end <= tiered_end).then_some(state.log_start..end)
     }
 
     /// Clears the [due eviction](Self::due_eviction) until the next retention check.
     pub fn postpone_eviction(&self) {
-        self.inner.state.borrow_mut().tier_mut().due_end = Offset::ZERO;
+        self.inner.state.borrow_mut().tier_mut().eviction_due_end = Offset::ZERO;
     }
 
     /// The end offset of the local segments that `retention.ms` and `retention.bytes` would delete, ignoring
@@ -331,7 +334,7 @@ impl<D: Disk> PartitionLog<D> {
         lagging
             .last()
             .map_or(Offset::ZERO, |(_, offsets)| offsets.end)
-            .max(self.needed_tiered_end())
+            .max(self.required_upload_end())
             .min(stable_end)
     }
 
@@ -357,12 +360,12 @@ impl<D: Disk> ShardStore<D> {
         &self,
         log: &PartitionLog<D>,
         verified_end: Offset,
-        now_ms: ProvenWallClockMs,
+        now_ms: ValidatedWallClockMs,
     ) -> Result<(), StorageError> {
         let due = log.due_eviction();
         log.inner.state.borrow_mut().tier_mut().verified_end = verified_end;
         let is_sealed = log.inner.state.borrow().is_sealed;
-        let retained = match is_sealed || self.shared.flags.migrating.get() {
+        let result = match is_sealed || self.shared.flags.migrating.get() {
             true => Ok(()),
             false => self.enforce_log_retention(&log.inner, now_ms.0, &mut Default::default()).await,
         };
@@ -370,7 +373,7 @@ impl<D: Disk> ShardStore<D> {
         if log.due_eviction() == due {
             log.postpone_eviction();
         }
-        retained
+        result
     }
 
     /// Marks `offsets` as missing, because a restore could not read their pack. Consumers stop there until

@@ -182,7 +182,7 @@ impl Transactions {
 
     /// Implements [`PlantedBug::UnreplicatedMarkerCounts`](crate::planted::PlantedBug): treats every marker
     /// as replicated.
-    pub(crate) fn forget_ended(&mut self) {
+    pub(crate) fn remove_ended(&mut self) {
         self.unstable.retain(|_, unstable| matches!(unstable, UnstableTransaction::Open { .. }));
     }
 

@@ -69,7 +69,7 @@ fn records_are_replayed_in_order_after_a_clean_restart_and_appends_continue() {
 }
 
 #[test]
-fn a_crash_at_any_operation_leaves_the_last_acknowledged_state_or_the_one_that_was_being_written() {
+fn a_crash_at_any_operation_leaves_the_last_acknowledged_or_the_in_flight_state() {
     let mut states = Vec::new();
     let healthy = disk(7);
     run(workload(healthy.clone(), 12, 5, &mut states)).expect("a healthy disk");
@@ -100,7 +100,7 @@ fn a_crash_at_any_operation_leaves_the_last_acknowledged_state_or_the_one_that_w
 fn these_tests_detect_a_sync_that_does_not_persist() {
     let disk = disk(3);
     let (mut log, _) = run(RecordLog::open(disk.clone(), path())).expect("opens");
-    disk.lie_about_syncs();
+    disk.ignore_syncs();
     run(log.append(&[b"lost"])).expect("the disk reports success");
     assert!(reopen(&disk.crash(Survival::Nothing, 1)).expect("opens").is_empty());
 }

@@ -18,7 +18,7 @@ use super::codec::FormatError;
 use crate::{Offset, TopicIdPartition, wire_struct};
 
 /// A request in progress. A write that fails may still take effect.
-pub type Pending<T> = LocalBoxFuture<'static, Result<T, RemoteError>>;
+pub type BucketFuture<T> = LocalBoxFuture<'static, Result<T, RemoteError>>;
 
 /// An error in reading or writing tiered records.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -98,33 +98,33 @@ impl Checksummed {
 /// An object store whose listings show all completed writes.
 pub trait Bucket {
     /// Writes a whole object, durably.
-    fn put(&self, name: &str, bytes: Bytes) -> Pending<()>;
+    fn put(&self, name: &str, bytes: Bytes) -> BucketFuture<()>;
     /// Starts to write an object in parts.
-    fn begin_upload(&self, name: &str) -> Pending<Box<dyn Upload>>;
+    fn begin_upload(&self, name: &str) -> BucketFuture<Box<dyn Upload>>;
     /// Reads consecutive byte ranges of the given `lengths` with one request. Each range gets its own
     /// allocation.
-    fn read(&self, name: &str, position: u64, lengths: Vec<usize>) -> Pending<Vec<Checksummed>>;
+    fn read(&self, name: &str, position: u64, lengths: Vec<usize>) -> BucketFuture<Vec<Checksummed>>;
     /// The last components of the names under `directory`, each with the size of its object.
-    fn list_sizes(&self, directory: &str) -> Pending<Vec<(String, u64)>>;
+    fn list_sizes(&self, directory: &str) -> BucketFuture<Vec<(String, u64)>>;
 
     /// Like `list_sizes`, without the sizes.
-    fn list(&self, directory: &str) -> Pending<Vec<String>> {
+    fn list(&self, directory: &str) -> BucketFuture<Vec<String>> {
         let listed = self.list_sizes(directory);
         Box::pin(async { Ok(listed.await?.into_iter().map(|(file, _)| file).collect()) })
     }
 
     /// Like `list`, for incomplete writes that no lifecycle rule removes.
-    fn list_unfinished(&self, _directory: &str) -> Pending<Vec<String>> {
+    fn list_unfinished(&self, _directory: &str) -> BucketFuture<Vec<String>> {
         Box::pin(async { Ok(Vec::new()) })
     }
 
     /// The names of the subdirectories of `directory`, which may contain no objects.
-    fn list_directories(&self, directory: &str) -> Pending<Vec<String>>;
+    fn list_directories(&self, directory: &str) -> BucketFuture<Vec<String>>;
 
     /// Deletes the objects, complete or not. Missing objects are ignored.
-    fn delete(&self, names: &[String]) -> Pending<()>;
+    fn delete(&self, names: &[String]) -> BucketFuture<()>;
     /// Reads a whole object. `None` if it is larger than `max_bytes`.
-    fn get(&self, name: &str, max_bytes: usize) -> Pending<Option<Bytes>>;
+    fn get(&self, name: &str, max_bytes: usize) -> BucketFuture<Option<Bytes>>;
     /// Encrypts data that may contain secrets: metadata and internal topics. Returns `None` if no key is
     /// configured.
     fn encrypt(&self, plaintext: &[u8]) -> Option<Bytes>;
@@ -135,9 +135,9 @@ pub trait Bucket {
 /// A multipart upload. Dropping it aborts it.
 pub trait Upload {
     /// Adds the next part. Several may be in flight, and all but the last have the same size.
-    fn put_part(&mut self, bytes: Bytes) -> Pending<()>;
+    fn put_part(&mut self, bytes: Bytes) -> BucketFuture<()>;
     /// Creates the object, after all parts have succeeded.
-    fn complete(self: Box<Self>) -> Pending<()>;
+    fn complete(self: Box<Self>) -> BucketFuture<()>;
 }
 
 /// Identifies a chunk or a page.
@@ -153,17 +153,17 @@ pub struct ObjectId {
 wire_struct!(ObjectId: generation, writer, nonce);
 
 /// The id of a clone family (a topic and its clones): the high 64 bits of the topic id, which they all share.
-pub fn family_of(topic_id: uuid::Uuid) -> u64 {
+pub fn clone_family_id(topic_id: uuid::Uuid) -> u64 {
     topic_id.as_u64_pair().0
 }
 
 /// The directory with all generations of a partition and of its clones.
 pub fn generations_directory(id: TopicIdPartition) -> String {
-    format!("chunks/{:016x}/{}", family_of(id.topic_id), id.partition)
+    format!("chunks/{:016x}/{}", clone_family_id(id.topic_id), id.partition)
 }
 
 /// The directory with all objects of one generation of a partition.
-pub fn directory_of(id: TopicIdPartition, generation: u64) -> String {
+pub fn directory_for_generation(id: TopicIdPartition, generation: u64) -> String {
     format!("{}/{generation:016x}", generations_directory(id))
 }
 
@@ -184,7 +184,7 @@ pub async fn retry_on_damage<T, F: Future<Output = Result<T, RemoteError>>>(
 impl ObjectId {
     /// The object's name in the bucket.
     pub fn name(&self, id: TopicIdPartition) -> String {
-        format!("{}/{}-{:016x}", directory_of(id, self.generation), self.writer, self.nonce)
+        format!("{}/{}-{:016x}", directory_for_generation(id, self.generation), self.writer, self.nonce)
     }
 
     /// The inverse of [`name`](Self::name).

@@ -304,7 +304,7 @@ impl Reader {
     }
 
     /// Returns `Ready` once the batch at `offset` has been downloaded, and starts the download if necessary.
-    pub(crate) fn demand(&self, offset: Offset) -> Loaded<()> {
+    pub(crate) fn poll_batch(&self, offset: Offset) -> Loaded<()> {
         let footer = ready!(self.footer(offset))?;
         let blocks = footer.blocks_from(offset);
         let cached = || self.downloads.blocks.borrow().get(&(footer.object, blocks[0].position));

@@ -9,11 +9,13 @@ use super::chunk::{Block, Footer};
 use super::codec::FormatError;
 use super::downloads::{Index, decode_index};
 use super::manifest::extents_from;
-use super::{Bucket, ChunkBuilder, Extent, Manifest, ObjectId, RemoteError, directory_of, retry_on_damage};
+use super::{
+    Bucket, ChunkBuilder, Extent, Manifest, ObjectId, RemoteError, directory_for_generation, retry_on_damage,
+};
 use crate::{Offset, TopicIdPartition};
 
 /// Blocks per read request: 4 MiB with the usual block size.
-const REQUEST_BLOCKS: usize = 16;
+const BLOCKS_PER_REQUEST: usize = 16;
 
 /// Records that a manifest lists, and that cannot be read.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -38,17 +40,17 @@ pub struct Inventory {
 
 /// The objects of one partition and its clones.
 #[derive(Clone, Copy)]
-pub struct Objects<'a> {
+pub struct PartitionObjects<'a> {
     pub bucket: &'a dyn Bucket,
     pub id: TopicIdPartition,
 }
 
-impl Objects<'_> {
+impl PartitionObjects<'_> {
     /// Lists the objects of `generations`, with their sizes.
     pub async fn list(&self, generations: &[u64]) -> Result<BTreeMap<ObjectId, u64>, RemoteError> {
         let mut stored = BTreeMap::new();
         for generation in BTreeSet::from_iter(generations) {
-            let files = self.bucket.list_sizes(&directory_of(self.id, *generation)).await?;
+            let files = self.bucket.list_sizes(&directory_for_generation(self.id, *generation)).await?;
             stored.extend(
                 files.iter().filter_map(|(file, size)| Some((ObjectId::parse(*generation, file)?, *size))),
             );
@@ -96,12 +98,14 @@ impl Objects<'_> {
         match size {
             _ if extent.is_lost() => Err(RemoteError::Lost(extent.start, extent.end)),
             None => Err(RemoteError::Missing(extent.object.name(self.id))),
-            Some(size) if size < extent.object_bytes() => Err(self.corrupt(extent, FormatError::Content)),
+            Some(size) if size < extent.object_bytes() => {
+                Err(self.corruption_error(extent, FormatError::Content))
+            }
             Some(_) => Ok(()),
         }
     }
 
-    fn corrupt(&self, extent: &Extent, error: FormatError) -> RemoteError {
+    fn corruption_error(&self, extent: &Extent, error: FormatError) -> RemoteError {
         RemoteError::Corrupt(extent.object.name(self.id), error)
     }
 
@@ -112,7 +116,7 @@ impl Objects<'_> {
         let (name, length) = (extent.object.name(self.id), extent.index_bytes as usize);
         retry_on_damage(async || {
             let read = self.bucket.read(&name, extent.object_bytes() - length as u64, vec![length]).await?;
-            decode_index(extent, &read[0].bytes).map_err(|error| self.corrupt(extent, error))
+            decode_index(extent, &read[0].bytes).map_err(|error| self.corruption_error(extent, error))
         })
         .await
     }
@@ -120,7 +124,7 @@ impl Objects<'_> {
     async fn footer(&self, chunk: &Extent) -> Result<std::rc::Rc<Footer>, RemoteError> {
         match self.index(chunk).await? {
             Index::Footer(footer) => Ok(footer),
-            Index::Page(_) => Err(self.corrupt(chunk, FormatError::Content)),
+            Index::Page(_) => Err(self.corruption_error(chunk, FormatError::Content)),
         }
     }
 
@@ -143,7 +147,7 @@ impl Objects<'_> {
         let mut start =
             first.checked_sub(1).map_or(chunk.start, |before| footer.blocks[before].end.max(chunk.start));
         let mut damage: Vec<RemoteDamage> = Vec::new();
-        for request in blocks.unwrap_or_default().chunks(REQUEST_BLOCKS) {
+        for request in blocks.unwrap_or_default().chunks(BLOCKS_PER_REQUEST) {
             for (block, read) in request.iter().zip(self.read_blocks(chunk, request).await?) {
                 let read = match read {
                     None => retry_on_damage(|| self.read_block(chunk, block)).await,
@@ -174,7 +178,7 @@ impl Objects<'_> {
 
     async fn read_block(&self, chunk: &Extent, block: &Block) -> Result<Bytes, RemoteError> {
         let read = self.read_blocks(chunk, &[*block]).await?.remove(0);
-        read.ok_or_else(|| self.corrupt(chunk, FormatError::Checksum))
+        read.ok_or_else(|| self.corruption_error(chunk, FormatError::Checksum))
     }
 
     /// Finishes `copy`, which holds a subset of the batches of `original`, with the original's aborted

@@ -20,7 +20,7 @@ pub enum MarkerKind {
 pub struct Marker {
     /// The partition whose leader or collector marked the object.
     pub id: TopicIdPartition,
-    /// The object, or a [whole generation](ObjectId::whole).
+    /// The object, or a [whole generation](ObjectId::whole_generation).
     pub object: ObjectId,
     /// The time at which the object was marked.
     pub time_ms: i64,
@@ -28,7 +28,7 @@ pub struct Marker {
 
 impl ObjectId {
     /// A wildcard for all objects of a generation.
-    pub fn whole(generation: u64) -> Self {
+    pub fn whole_generation(generation: u64) -> Self {
         ObjectId { generation, writer: u64::MAX, nonce: 0 }
     }
 }

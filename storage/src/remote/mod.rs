@@ -15,7 +15,7 @@
 //! A log persists nothing about its remote part. It stores only its local log start offset, the *local
 //! start*; the catalog (`coord::remote`) stores the manifest.
 
-mod archive;
+mod backup_store;
 mod bucket;
 mod cache;
 mod chunk;
@@ -32,20 +32,20 @@ mod rebuild;
 mod tests;
 mod transactions;
 
-pub use archive::{Archive, PackSizes, SavedLogs};
+pub use backup_store::{BackupStore, PackSizes, SavedLogs};
 pub use bucket::{
-    Bucket, Checksummed, ObjectId, Pending, RemoteError, Upload, directory_of, family_of,
-    generations_directory, retry_on_damage,
+    Bucket, BucketFuture, Checksummed, ObjectId, RemoteError, Upload, clone_family_id,
+    directory_for_generation, generations_directory, retry_on_damage,
 };
 pub use chunk::ChunkBuilder;
 pub(crate) use chunk::{Block, Footer};
 pub(crate) use downloads::{Cursors, Reader};
 pub use downloads::{DownloadHost, Downloads};
-pub use inventory::{Inventory, Objects, RemoteDamage};
+pub use inventory::{Inventory, PartitionObjects, RemoteDamage};
 pub use manifest::{Extent, Manifest, Page};
 pub use markers::{Marker, MarkerKind};
 pub use owners::{ClusterInfo, backups};
 pub use pack::{PackEntry, PackId, PackIndex, Piece, SavedLog};
-pub use point::{Discarded, Point, PointId, Points};
-pub use rebuild::{FoundChunk, IdentifiedChunks, cover};
-pub use transactions::{OpenTransaction, Transactions};
+pub use point::{DiscardedGeneration, RestorePoint, RestorePointId, RestorePoints};
+pub use rebuild::{FoundChunk, IdentifiedChunks, cover_range};
+pub use transactions::{OpenTransaction, TransactionTracker};

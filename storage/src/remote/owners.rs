@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 
 use super::codec::Document;
-use super::{Archive, Bucket, RemoteError};
+use super::{BackupStore, Bucket, RemoteError};
 use crate::wire_struct;
 
 const OWNERS: &str = "owners";
@@ -52,7 +52,7 @@ impl Document for ClusterInfo {
     const MAGIC: [u8; 4] = *b"CLST";
 }
 
-impl Archive<'_> {
+impl BackupStore<'_> {
     fn owner_name(&self, owner: u64) -> String {
         format!("{}-{owner:016x}", self.directory(OWNERS))
     }
@@ -97,20 +97,25 @@ impl Archive<'_> {
     }
 
     /// Stores a description of `owner` as of `now_ms`, which supersedes earlier ones.
-    pub async fn describe(&self, owner: u64, info: &ClusterInfo, now_ms: i64) -> Result<(), RemoteError> {
+    pub async fn put_cluster_info(
+        &self,
+        owner: u64,
+        info: &ClusterInfo,
+        now_ms: i64,
+    ) -> Result<(), RemoteError> {
         let name = format!("{}/{owner:016x}-{now_ms:016x}", self.directory("clusters"));
         self.bucket.put(&name, info.to_bytes()).await
     }
 
     /// The latest description of `owner`, if it has an intact one.
-    pub async fn cluster(&self, owner: u64) -> Result<Option<ClusterInfo>, RemoteError> {
+    pub async fn cluster_info(&self, owner: u64) -> Result<Option<ClusterInfo>, RemoteError> {
         let directory = self.directory("clusters");
         let files = self.bucket.list(&directory).await?.into_iter();
         let Some(file) = files.filter(|file| parse_pair(file).is_some_and(|pair| pair.0 == owner)).max()
         else {
             return Ok(None);
         };
-        match self.document(&format!("{directory}/{file}"), CLUSTER_INFO_BYTES_MAX).await {
+        match self.read_document(&format!("{directory}/{file}"), CLUSTER_INFO_BYTES_MAX).await {
             Err(error) if error.is_damage() => Ok(None),
             read => read.map(Some),
         }

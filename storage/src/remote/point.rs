@@ -13,7 +13,7 @@ use crate::{ProducerId, TopicIdPartition, wire_struct};
 
 /// The fields encoded in the name of a restore point.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub struct PointId {
+pub struct RestorePointId {
     /// The cluster that wrote the point: the number of earlier takeovers in the high 32 bits, and 32 random
     /// bits.
     pub owner: u64,
@@ -30,11 +30,11 @@ pub struct PointId {
     /// Whether all logs were captured and saved.
     pub is_complete: bool,
 }
-wire_struct!(PointId: owner, sequence, number, oldest_kept, time_ms, is_complete);
+wire_struct!(RestorePointId: owner, sequence, number, oldest_kept, time_ms, is_complete);
 
-impl PointId {
+impl RestorePointId {
     /// The number of restores that led to `owner`, capped at the number of available offset and id ranges.
-    pub fn restores_of(owner: u64) -> i32 {
+    pub fn restore_count(owner: u64) -> i32 {
         (owner >> 32).min(1 << 10) as i32
     }
 
@@ -46,12 +46,12 @@ impl PointId {
 
     /// An offset that no log of this owner or of an earlier one has reached.
     pub fn unused_offset(&self) -> crate::Offset {
-        crate::Offset((i64::from(Self::restores_of(self.owner)) + 1) << 44)
+        crate::Offset((i64::from(Self::restore_count(self.owner)) + 1) << 44)
     }
 
     /// The last component of the object name.
     pub fn file(&self) -> String {
-        let PointId { owner, sequence, number, oldest_kept, time_ms, is_complete } = self;
+        let RestorePointId { owner, sequence, number, oldest_kept, time_ms, is_complete } = self;
         let kind = if *is_complete { "complete" } else { "partial" };
         format!("{owner:016x}-{sequence}-{number}-{oldest_kept}-{time_ms}-{kind}")
     }
@@ -59,7 +59,7 @@ impl PointId {
     /// The inverse of [`file`](Self::file).
     pub fn parse(file: &str) -> Option<Self> {
         let mut fields = file.split('-');
-        let id = PointId {
+        let id = RestorePointId {
             owner: u64::from_str_radix(fields.next()?, 16).ok()?,
             sequence: fields.next()?.parse().ok()?,
             number: fields.next()?.parse().ok()?,
@@ -73,18 +73,18 @@ impl PointId {
 
 /// A generation of a partition whose topic was deleted or is no longer tiered.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Discarded {
+pub struct DiscardedGeneration {
     pub id: TopicIdPartition,
     /// See [`Manifest::generation`](super::Manifest::generation).
     pub generation: u64,
 }
 
-wire_struct!(Discarded: id, generation);
+wire_struct!(DiscardedGeneration: id, generation);
 
 /// A consistent snapshot of a cluster's metadata and logs.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Point {
-    pub id: PointId,
+pub struct RestorePoint {
+    pub id: RestorePointId,
     /// The packs that together contain all logs.
     pub packs: Vec<PackId>,
     /// The producers whose open transactions were already committing. All other open transactions abort.
@@ -94,9 +94,9 @@ pub struct Point {
     pub missed: Vec<TopicIdPartition>,
     /// Untiered partitions whose end is unknown. They are restored empty, beyond any offset that a group may
     /// have committed.
-    pub uncut: Vec<TopicIdPartition>,
+    pub unknown_end_partitions: Vec<TopicIdPartition>,
     /// The generations whose deletion was still pending.
-    pub discarded: Vec<Discarded>,
+    pub discarded: Vec<DiscardedGeneration>,
     /// The brokers' defaults of the topic configs that delete records, as `name=value`. The snapshot lacks
     /// the defaults that come from config files.
     pub topic_defaults: Vec<String>,
@@ -107,24 +107,24 @@ pub struct Point {
     /// A snapshot of the cluster's metadata.
     pub metadata: Bytes,
 }
-wire_struct!(Point: id, packs, committing, missed, uncut, discarded, topic_defaults, interval_ms, is_encrypted, metadata);
+wire_struct!(RestorePoint: id, packs, committing, missed, unknown_end_partitions, discarded, topic_defaults, interval_ms, is_encrypted, metadata);
 
-impl Document for Point {
+impl Document for RestorePoint {
     const MAGIC: [u8; 4] = *b"RPNT";
 }
 
 /// The points of a backup, by owner and oldest first.
 #[derive(Debug, Clone, Default)]
-pub struct Points {
+pub struct RestorePoints {
     /// Expired points, whose objects may already be deleted.
-    pub expired: Vec<PointId>,
+    pub expired: Vec<RestorePointId>,
     /// Points that can be restored.
-    pub kept: Vec<PointId>,
+    pub kept: Vec<RestorePointId>,
 }
 
-impl Points {
+impl RestorePoints {
     /// Splits the listed points into expired and kept ones.
-    pub fn new(ids: impl IntoIterator<Item = PointId>) -> Self {
+    pub fn new(ids: impl IntoIterator<Item = RestorePointId>) -> Self {
         let mut ids: Vec<_> = ids.into_iter().collect();
         ids.sort();
         let mut horizons = BTreeMap::new();
@@ -133,13 +133,13 @@ impl Points {
             *horizon = id.oldest_kept.max(*horizon);
         }
         let (expired, kept) = ids.into_iter().partition(|id| id.sequence < horizons[&id.owner]);
-        Points { expired, kept }
+        RestorePoints { expired, kept }
     }
 
     /// Returns only the points of `owner`.
-    pub fn for_owner(&self, owner: u64) -> Points {
-        let own = |ids: &[PointId]| ids.iter().copied().filter(|id| id.owner == owner).collect();
-        Points { expired: own(&self.expired), kept: own(&self.kept) }
+    pub fn for_owner(&self, owner: u64) -> RestorePoints {
+        let own = |ids: &[RestorePointId]| ids.iter().copied().filter(|id| id.owner == owner).collect();
+        RestorePoints { expired: own(&self.expired), kept: own(&self.kept) }
     }
 
     /// Whether an owner other than `owner` has unexpired restore points. They preserve the objects that the
@@ -150,7 +150,7 @@ impl Points {
 
     /// An earlier owner that continued to write restore points after `owner` took over at `since_ms`, as
     /// after a disaster recovery drill on a copy of the bucket.
-    pub fn rival_of(&self, owner: u64, since_ms: i64) -> Option<u64> {
+    pub fn conflicting_owner(&self, owner: u64, since_ms: i64) -> Option<u64> {
         let since_ms = self.for_owner(owner).kept.iter().map(|id| id.time_ms).fold(since_ms, i64::min);
         self.kept.iter().rfind(|id| id.owner < owner && id.time_ms > since_ms).map(|id| id.owner)
     }
@@ -168,12 +168,12 @@ impl Points {
 
     /// The owner's expiry horizon: every earlier restore point has expired, even if its upload has not
     /// completed yet.
-    pub fn horizon(&self, owner: u64) -> Option<PointId> {
+    pub fn horizon(&self, owner: u64) -> Option<RestorePointId> {
         let first = *self.kept.iter().find(|id| id.owner == owner)?;
         self.kept.iter().any(|id| (id.owner, id.oldest_kept) == (owner, first.sequence)).then_some(first)
     }
 
-    /// The [`PointId::oldest_kept`] that leaves every moment from `time_ms` on restorable.
+    /// The [`RestorePointId::oldest_kept`] that leaves every moment from `time_ms` on restorable.
     pub fn oldest_needed(&self, owner: u64, time_ms: i64) -> u64 {
         let own = self.kept.iter().filter(|id| id.owner == owner);
         own.map(|id| if id.is_complete && id.time_ms <= time_ms { id.sequence } else { id.oldest_kept })
@@ -183,7 +183,7 @@ impl Points {
 
     /// The newest unexpired restore point at or before `time_ms`, from the latest owner that has such a
     /// point.
-    pub fn at(&self, time_ms: i64, allows_partial: bool) -> Option<PointId> {
+    pub fn at(&self, time_ms: i64, allows_partial: bool) -> Option<RestorePointId> {
         self.kept.iter().rfind(|id| id.time_ms <= time_ms && (id.is_complete || allows_partial)).copied()
     }
 }

@@ -9,7 +9,7 @@ use protocol::records::iter_batches;
 use super::chunk::Footer;
 use super::codec::{Document, FormatError, Wire};
 use super::downloads::decode_index;
-use super::{Extent, ObjectId, Objects, RemoteError, retry_on_damage};
+use super::{Extent, ObjectId, PartitionObjects, RemoteError, retry_on_damage};
 use crate::{LeaderEpoch, Offset};
 
 /// The lengths of the object tails that are searched for a footer, in order. The first suffices for most
@@ -25,14 +25,14 @@ pub struct FoundChunk {
     pub extent: Extent,
     /// The leader epoch of the chunk's last batch.
     pub last_epoch: LeaderEpoch,
-    /// Whether [`cover`] has moved the extent's start past the chunk's first batches. The manifest must then
-    /// list a copy of the chunk without those batches.
-    pub is_clipped: bool,
+    /// Whether [`cover_range`] has moved the extent's start past the chunk's first batches. The manifest must
+    /// then list a copy of the chunk without those batches.
+    pub needs_truncation: bool,
 }
 
 impl FoundChunk {
     pub fn new(extent: Extent, last_epoch: LeaderEpoch) -> Self {
-        FoundChunk { extent, last_epoch, is_clipped: false }
+        FoundChunk { extent, last_epoch, needs_truncation: false }
     }
 
     /// See [`Extent::lost`].
@@ -50,7 +50,7 @@ pub struct IdentifiedChunks {
     pub has_unreadable: bool,
 }
 
-impl Objects<'_> {
+impl PartitionObjects<'_> {
     /// Reads the footers of the objects.
     pub async fn identify(
         &self,
@@ -140,7 +140,12 @@ pub(super) fn find_footer(
 /// Returns consecutive entries for `offsets`: chunks, and [placeholders](Extent::lost) of `generation` for
 /// the gaps. The last chunk may end later. Among overlapping chunks the latest writer wins, because an
 /// earlier writer's upload may never have been committed.
-pub fn cover(found: &[FoundChunk], offsets: Range<Offset>, generation: u64, now_ms: i64) -> Vec<FoundChunk> {
+pub fn cover_range(
+    found: &[FoundChunk],
+    offsets: Range<Offset>,
+    generation: u64,
+    now_ms: i64,
+) -> Vec<FoundChunk> {
     let mut upcoming: Vec<_> = found.iter().collect();
     upcoming.sort_by_key(|chunk| std::cmp::Reverse(chunk.extent.start));
     let (mut next, mut candidates, mut entries) = (offsets.start, Vec::new(), Vec::new());
@@ -151,7 +156,7 @@ pub fn cover(found: &[FoundChunk], offsets: Range<Offset>, generation: u64, now_
         {
             Some(best) => FoundChunk {
                 extent: Extent { start: next, ..best.extent },
-                is_clipped: best.extent.start < next,
+                needs_truncation: best.extent.start < next,
                 ..**best
             },
             None => {

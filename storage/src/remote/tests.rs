@@ -10,7 +10,7 @@ use crate::partition::Seed;
 use crate::{LeaderEpoch, LogConfig, Offset};
 
 /// Five chunks of 10 records and 100 bytes, one second apart. The first three are in a page.
-fn paged() -> (Manifest, Vec<Extent>) {
+fn paged_manifest() -> (Manifest, Vec<Extent>) {
     let mut manifest = Manifest::new(7, LeaderEpoch(0), Offset(0));
     for n in 0..5 {
         let chunk = Extent {
@@ -35,7 +35,7 @@ fn paged() -> (Manifest, Vec<Extent>) {
 }
 
 #[test]
-fn retention_removes_whole_chunks_and_a_page_with_its_last_one() {
+fn retention_removes_whole_chunks_and_removes_a_page_with_its_last_chunk() {
     for (retention_ms, retention_bytes, deleted_below, garbage, start, bytes) in [
         (-1, -1, 0, vec![], 0, 500),
         (-1, -1, 15, vec![0], 15, 400),
@@ -43,7 +43,7 @@ fn retention_removes_whole_chunks_and_a_page_with_its_last_one() {
         (-1, 250, 0, vec![0, 1, 2, 99], 30, 200),
         (-1, -1, 70, vec![0, 1, 2, 99, 3, 4], 70, 0),
     ] {
-        let (mut manifest, chunks) = paged();
+        let (mut manifest, chunks) = paged_manifest();
         manifest.raise_log_start(Offset(deleted_below));
         let removed = manifest.expire(
             &chunks,
@@ -58,10 +58,10 @@ fn retention_removes_whole_chunks_and_a_page_with_its_last_one() {
 
 #[test]
 fn corruption_is_distinguished_from_a_newer_version() {
-    let bytes = paged().0.to_bytes();
+    let bytes = paged_manifest().0.to_bytes();
     assert_eq!(
         (Manifest::from_bytes(&bytes), Page::from_bytes(&bytes)),
-        (Ok(paged().0), Err(FormatError::Content))
+        (Ok(paged_manifest().0), Err(FormatError::Content))
     );
     for at in 0..bytes.len() {
         let mut flipped = bytes.to_vec();
@@ -91,7 +91,7 @@ fn only_read_or_abandoned_values_are_evicted() {
 
 #[test]
 fn points_expire_only_before_a_complete_point_of_the_same_owner() {
-    let point = |owner, sequence, oldest_kept, is_complete| PointId {
+    let point = |owner, sequence, oldest_kept, is_complete| RestorePointId {
         owner,
         sequence,
         number: sequence,
@@ -101,12 +101,9 @@ fn points_expire_only_before_a_complete_point_of_the_same_owner() {
     };
     let mut ids =
         vec![point(1, 1, 0, true), point(1, 2, 0, true), point(1, 3, 2, false), point(1, 4, 2, false)];
-    assert!(
-        ids.iter().all(
-            |id| PointId::parse(&id.file()) == Some(*id) && PointId::parse(&(id.file() + "#1")).is_none()
-        )
-    );
-    let points = Points::new(ids.clone());
+    assert!(ids.iter().all(|id| RestorePointId::parse(&id.file()) == Some(*id)
+        && RestorePointId::parse(&(id.file() + "#1")).is_none()));
+    let points = RestorePoints::new(ids.clone());
     assert_eq!(
         (&points.expired[..], points.horizon(1), points.oldest_needed(1, 99)),
         (&ids[..1], Some(ids[1]), 2)
@@ -116,30 +113,30 @@ fn points_expire_only_before_a_complete_point_of_the_same_owner() {
         [None, Some(ids[1]), Some(ids[2])]
     );
     ids.push(point(2, 1, 0, true));
-    let points = Points::new(ids.clone());
+    let points = RestorePoints::new(ids.clone());
     assert_eq!((points.kept.len(), points.horizon(2), points.next_number(2)), (4, None, 2));
     ids.extend([point(2, 2, 1, true), point(1, 5, 2, true)]);
-    let points = Points::new(ids.clone());
+    let points = RestorePoints::new(ids.clone());
     assert_eq!(
         (&points.expired[..], points.horizon(2), points.has_predecessor(2)),
         (&ids[..1], Some(ids[4]), true)
     );
-    assert_eq!([points.rival_of(2, 10), points.rival_of(1, 0)], [Some(1), None]);
-    let later = Points::new([point(1, 1, 0, true), point(2, 3, 0, true)]);
-    assert_eq!([later.rival_of(2, i64::MAX), later.rival_of(2, 9)], [None, Some(1)]);
+    assert_eq!([points.conflicting_owner(2, 10), points.conflicting_owner(1, 0)], [Some(1), None]);
+    let later = RestorePoints::new([point(1, 1, 0, true), point(2, 3, 0, true)]);
+    assert_eq!([later.conflicting_owner(2, i64::MAX), later.conflicting_owner(2, 9)], [None, Some(1)]);
 }
 
 fn found_chunk(writer: u64, start: i64, end: i64) -> FoundChunk {
     let object = ObjectId { generation: 7, writer, nonce: start as u64 };
-    let extent = Extent { object, start: Offset(start), end: Offset(end), ..paged().1[0] };
+    let extent = Extent { object, start: Offset(start), end: Offset(end), ..paged_manifest().1[0] };
     FoundChunk::new(extent, LeaderEpoch(0))
 }
 
 #[test]
-fn a_cover_prefers_the_latest_writer_and_marks_gaps_as_lost() {
+fn covering_a_range_prefers_the_latest_writer_and_marks_gaps_as_lost() {
     let chunks =
         [found_chunk(1, 0, 15), found_chunk(2, 0, 10), found_chunk(2, 10, 20), found_chunk(2, 30, 45)];
-    let entries = cover(&chunks, Offset(5)..Offset(40), 7, 0);
+    let entries = cover_range(&chunks, Offset(5)..Offset(40), 7, 0);
     let actual = entries.iter().map(|FoundChunk { extent, .. }| {
         (extent.start.0, extent.end.0, extent.object.writer, extent.is_lost())
     });
@@ -151,7 +148,7 @@ fn a_cover_prefers_the_latest_writer_and_marks_gaps_as_lost() {
 
 #[test]
 fn a_footer_is_found_after_records_that_imitate_one() {
-    let object = paged().0.object(1);
+    let object = paged_manifest().0.object(1);
     let forged = Footer { object, blocks: Vec::new(), aborted: Vec::new() }.to_bytes();
     let mut batch = protocol::records::BatchBuilder::new(Default::default());
     batch.append(5, None, Some(&forged), &[]);
@@ -183,8 +180,10 @@ fn transactions_without_a_commit_marker_count_as_aborted() {
     let marker = |producer_id, committed| {
         end_txn_marker(producer_id, 0, EndTxnMarker { committed, coordinator_epoch: 0 }, 0)
     };
-    let (mut chunk, mut transactions) =
-        (ChunkBuilder::new(paged().0.object(1), Offset::ZERO, 100, 0), Transactions::default());
+    let (mut chunk, mut transactions) = (
+        ChunkBuilder::new(paged_manifest().0.object(1), Offset::ZERO, 100, 0),
+        TransactionTracker::default(),
+    );
     for (offset, batch) in
         [data(1), data(2), data(3), marker(2, false), marker(1, true), data(1)].into_iter().enumerate()
     {
@@ -213,7 +212,7 @@ proptest! {
     #[test]
     fn any_bytes_are_rejected_or_encode_the_same(bytes in prop::collection::vec(prop_oneof![8 => Just(0), 2 => Just(1), 1 => any::<u8>()], 0..300)) {
         prop_assert!(reencodes::<Manifest>(&bytes) && reencodes::<Page>(&bytes) && reencodes::<Footer>(&bytes) && reencodes::<Seed>(&bytes));
-        prop_assert!(reencodes::<Point>(&bytes) && reencodes::<PackIndex>(&bytes) && reencodes::<ClusterInfo>(&bytes));
+        prop_assert!(reencodes::<RestorePoint>(&bytes) && reencodes::<PackIndex>(&bytes) && reencodes::<ClusterInfo>(&bytes));
         let object = ObjectId { generation: 0, writer: 0, nonce: 0 };
         let tail = [b"CHNK\0\x01", &bytes[..]].concat();
         prop_assert!(!matches!(super::rebuild::find_footer(&tail, object, tail.len() as u64), Ok(Some(_))));
@@ -231,7 +230,7 @@ proptest! {
     fn a_cover_has_each_offset_once(chunks in prop::collection::vec((0..3u64, 0..50i64, 1..20i64), 0..8), start in 0..30i64, length in 1..40i64) {
         let chunks: Vec<_> = chunks.into_iter().map(|(writer, start, length)| found_chunk(writer, start, start + length)).collect();
         let mut next = Offset(start);
-        for FoundChunk { extent, .. } in cover(&chunks, next..Offset(start + length), 7, 0) {
+        for FoundChunk { extent, .. } in cover_range(&chunks, next..Offset(start + length), 7, 0) {
             let is_held = chunks.iter().any(|chunk| chunk.extent.start < extent.end && extent.start < chunk.extent.end);
             prop_assert_eq!((extent.start, extent.is_lost()), (std::mem::replace(&mut next, extent.end), !is_held));
         }

@@ -20,12 +20,12 @@ pub struct OpenTransaction {
 
 /// Tracks open and aborted transactions across a sequence of batches.
 #[derive(Debug, Default)]
-pub struct Transactions {
+pub struct TransactionTracker {
     open: BTreeMap<ProducerId, OpenTransaction>,
     aborted: Vec<AbortedTxnEntry>,
 }
 
-impl Transactions {
+impl TransactionTracker {
     /// Updates the state with the next batch.
     pub fn observe(&mut self, batch: &BatchView<'_>) {
         let (producer_id, offset) = (ProducerId(batch.producer_id()), Offset(batch.base_offset()));

@@ -36,7 +36,7 @@ const OBSOLETE_TOMBSTONES_MAX: u64 = 1024;
 
 type OpenFile<D> = ((FileNumber, FileKind), Rc<<D as Disk>::File>);
 
-pub(crate) struct Retained<D: Disk> {
+pub(crate) struct RetainedFiles<D: Disk> {
     pub(super) disk: D,
     shard_dir: PathBuf,
     /// The directory of the data files and the tombstones.
@@ -66,7 +66,7 @@ pub(crate) struct Retained<D: Disk> {
     pub changed: Notify,
 }
 
-impl<D: Disk> Retained<D> {
+impl<D: Disk> RetainedFiles<D> {
     /// Loads the spans of the shard in `shard_dir` without modifying anything on disk.
     pub(crate) async fn load(
         disk: D,
@@ -75,7 +75,7 @@ impl<D: Disk> Retained<D> {
         cache_bytes: usize,
         now_ms: MonotonicMs,
     ) -> Result<Rc<Self>, StorageError> {
-        let retained = Retained {
+        let retained = RetainedFiles {
             disk,
             shard_dir: shard_dir.to_owned(),
             directory: FileKind::Data.directory(shard_dir),
@@ -151,7 +151,7 @@ impl<D: Disk> Retained<D> {
     }
 
     /// For each segment that may have lost a span, the start of the first such span.
-    pub(crate) async fn suspects(&self) -> DiskResult<Vec<(TopicIdPartition, SegmentPosition)>> {
+    pub(crate) async fn suspect_spans(&self) -> DiskResult<Vec<(TopicIdPartition, SegmentPosition)>> {
         let mut suspects = self.failed_copies.borrow().clone();
         for file in self.orphaned_indexes().await? {
             suspects
@@ -479,7 +479,7 @@ impl<D: Disk> Retained<D> {
 
     /// Writes the list of a partition's spans to its directory, so that tools can find them in the
     /// [preserved](Self::link_into) files.
-    pub(crate) async fn list_kept_spans(
+    pub(crate) async fn write_kept_spans(
         &self,
         id: TopicIdPartition,
         directory: &Path,

@@ -9,7 +9,7 @@
 //!   a synced write to the segment.
 //! - A span ends when it has been copied and synced, or when its bytes are removed from the segment. A
 //!   *tombstone* records the end, and is durable before that segment range is written again: see
-//!   `Retained::sync_tombstones`.
+//!   `RetainedFiles::sync_tombstones`.
 //! - A file is deleted when all of its spans have ended. If a span could not be copied, or the file's spans
 //!   are unknown, the file is kept in `strays/`.
 //! - The partial block at the end of a closed segment is never a hole, so draining does not change the length
@@ -34,7 +34,7 @@ mod offline;
 mod reader;
 mod table;
 
-pub(crate) use directory::Retained;
+pub(crate) use directory::RetainedFiles;
 pub(crate) use fill::fill;
 pub(crate) use format::{Extent, NewSpan};
 pub use offline::SegmentFile;

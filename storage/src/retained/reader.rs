@@ -10,7 +10,7 @@ use bytes::Bytes;
 use futures::{FutureExt, StreamExt, TryStreamExt, stream};
 
 use super::blocks::BLOCK_BYTES;
-use super::directory::Retained;
+use super::directory::RetainedFiles;
 use super::format::{Extent, FileKind};
 use super::table::{FileNumber, SegmentPosition, Span};
 use crate::disk::{Disk, DiskFile, DiskResult};
@@ -36,7 +36,7 @@ pub(crate) enum Access {
 /// An open segment.
 pub(crate) struct SegmentReader<D: Disk> {
     file: Rc<D::File>,
-    retained: Rc<Retained<D>>,
+    retained: Rc<RetainedFiles<D>>,
     id: TopicIdPartition,
     segment: Offset,
     is_background: bool,
@@ -51,7 +51,7 @@ impl<D: Disk> Clone for SegmentReader<D> {
 impl<D: Disk> SegmentReader<D> {
     pub(crate) fn new(
         file: Rc<D::File>,
-        retained: Rc<Retained<D>>,
+        retained: Rc<RetainedFiles<D>>,
         id: TopicIdPartition,
         segment: Offset,
     ) -> Self {
@@ -151,7 +151,7 @@ pub(super) fn parts_of(extents: &[Extent], wanted: Range<u64>) -> Vec<Part> {
     extents.iter().filter_map(part).collect()
 }
 
-impl<D: Disk> Retained<D> {
+impl<D: Disk> RetainedFiles<D> {
     /// Chooses the access mode for a file whose spans will all be copied.
     pub(crate) fn access_for_copying(&self, file: FileNumber) -> Access {
         let table = self.table();

@@ -160,7 +160,10 @@ impl SpanTable {
     }
 
     pub(super) fn remove_file(&mut self, file: FileNumber) {
-        assert!(self.files.remove(&file).is_some_and(|it| it.spans == 0), "file {file} is unknown or still has spans");
+        assert!(
+            self.files.remove(&file).is_some_and(|it| it.spans == 0),
+            "file {file} is unknown or still has spans"
+        );
     }
 
     /// The spans of a log that overlap `positions`, in order.

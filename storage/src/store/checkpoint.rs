@@ -103,7 +103,7 @@ impl PartitionCheckpoint {
             journal_from: state.journal_from,
             is_truncated: false,
             integrity: state
-                .records_integrity
+                .has_integrity_checkpoints
                 .then(|| Integrity::new(&state.segments, state.gaps_below, state.damage.clone())),
         }
     }
@@ -115,7 +115,7 @@ pub(crate) struct Checkpoints {
     pub partitions: AHashMap<TopicIdPartition, PartitionCheckpoint>,
     pub is_clean: bool,
     /// Whether the file had records. A store writes some before it accepts any data.
-    pub were_found: bool,
+    pub has_records: bool,
     /// Whether the downgrade guard is present; see [`RecordBuilder::put_guard`].
     pub has_guard: bool,
     /// Whether the journal shows that checkpoint records are missing. A log without a checkpoint may then
@@ -416,7 +416,7 @@ mod tests {
                     gaps_below: Offset(2),
                     damage: crate::partition::repair::damage::Damage {
                         missing,
-                        mixed_below: Offset(1),
+                        resync_below: Offset(1),
                         is_incomplete: true,
                     },
                     is_active_corrupt: true,

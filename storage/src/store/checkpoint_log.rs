@@ -147,7 +147,7 @@ pub(crate) async fn read<D: Disk>(disk: &D, dir: &Path) -> Result<Checkpoints, S
 }
 
 fn decode(path: &Path, records: &[Bytes]) -> Result<Checkpoints, StorageError> {
-    let mut checkpoints = Checkpoints { were_found: !records.is_empty(), ..Checkpoints::default() };
+    let mut checkpoints = Checkpoints { has_records: !records.is_empty(), ..Checkpoints::default() };
     for record in records {
         checkpoints.apply(record).map_err(|_| malformed_record_error(path))?;
     }

@@ -106,7 +106,10 @@ impl DiskGates {
     }
 
     /// Waits for the device's permit to flush many logs, or until `urgent` completes.
-    pub(crate) async fn round(&self, urgent: impl Future<Output = ()>) -> Option<SemaphorePermit<'_>> {
+    pub(crate) async fn flush_round_permit(
+        &self,
+        urgent: impl Future<Output = ()>,
+    ) -> Option<SemaphorePermit<'_>> {
         acquire_unless(&self.busy_device()?.rounds, 1, urgent).await
     }
 

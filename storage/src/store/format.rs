@@ -24,7 +24,7 @@ impl<D: Disk> ShardStore<D> {
         self.shared.format_version.set(version);
         for log in self.shared.logs.borrow().iter().flatten() {
             let mut state = log.state.borrow_mut();
-            state.set_records_integrity(version >= FormatVersion::V2);
+            state.set_has_integrity_checkpoints(version >= FormatVersion::V2);
             if state.is_online() && state.has_directory {
                 let commit = CommitSeq(state.last_commit);
                 self.shared.mark_dirty(log.index, &mut state, commit);
@@ -44,7 +44,7 @@ impl<D: Disk> ShardStore<D> {
     ///
     /// # Errors
     /// The checkpoints cannot be written.
-    pub async fn exclude_first_release(&self) -> Result<(), StorageError> {
+    pub async fn write_downgrade_guard(&self) -> Result<(), StorageError> {
         match self.format_version() {
             FormatVersion::V1 => self.checkpoints.write_guard().await,
             _ => Ok(()),

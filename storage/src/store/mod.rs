@@ -41,7 +41,7 @@ pub use cleanup::producers::PRODUCER_STATE_BYTES;
 pub use cleanup::reassigned::ReassignedReplica;
 pub use cleanup::retention::RetentionReport;
 pub use cleanup::strays::{
-    StrayReport, has_partitions, next_strays_number, remove_deleted_partitions, set_aside_strays,
+    StrayReport, has_partitions, move_unassigned_to_strays, next_strays_number, remove_deleted_partitions,
     strays_directory,
 };
 pub use config::{

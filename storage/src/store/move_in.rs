@@ -13,7 +13,7 @@ use crate::record_log::decode_file;
 use crate::retained::SegmentPosition;
 use crate::store::ShardStore;
 use crate::store::checkpoint::{Checkpoints, PartitionCheckpoint, RecordBuilder};
-use crate::store::cleanup::strays::set_aside;
+use crate::store::cleanup::strays::move_to_strays;
 use crate::store::config::{PartitionSpec, TopicStatus};
 use crate::store::recovery::layout::remove_tree;
 use crate::types::{PartitionId, TopicIdPartition};
@@ -99,7 +99,9 @@ impl<D: Disk> ShardStore<D> {
     pub async fn abandon_staged(&self, staged: StagedLog) -> Result<(), StorageError> {
         let (disk, config) = (&self.shared.disk, &self.shared.config);
         match (config.topic_status)(staged.id) {
-            TopicStatus::Unknown => set_aside(disk, &config.data_dir, &staged.path(&config.data_dir)).await,
+            TopicStatus::Unknown => {
+                move_to_strays(disk, &config.data_dir, &staged.path(&config.data_dir)).await
+            }
             TopicStatus::Live | TopicStatus::Tiered | TopicStatus::Deleted => {
                 remove_staged(disk, &config.data_dir, staged.id).await
             }
@@ -143,8 +145,8 @@ impl<D: Disk> ShardStore<D> {
         shared.disk.sync_dir(&shared.config.data_dir.join(MOVES)).await?;
         ignore_not_found(shared.disk.remove(&log.directory().join(HANDOVER_FILE)).await)?;
 
-        let evidence = RecoveryHints { shutdown: ShutdownKind::Handover, ..RecoveryHints::default() };
-        match log.recover(checkpoint.as_ref(), Some(log.list_directory().await?), evidence).await {
+        let hints = RecoveryHints { shutdown: ShutdownKind::Handover, ..RecoveryHints::default() };
+        match log.recover(checkpoint.as_ref(), Some(log.list_directory().await?), hints).await {
             Ok(_) => {
                 log.sync_recovered().await?;
                 log.trim_after_recovery().await?;

@@ -30,7 +30,7 @@ const PIECE_BYTES: u64 = 256 << 10;
 pub enum MoveError {
     /// The log is deleted, offline or damaged, or has a stash.
     #[error("the replica is deleted or damaged")]
-    Unsuitable,
+    NotMovable,
     #[error("the move was cancelled")]
     Cancelled,
     /// The copy would leave less than `low_space_bytes` free.
@@ -110,9 +110,9 @@ impl<D: Disk> LogMove<D> {
     ///
     /// # Errors
     /// See [`MoveError`].
-    pub async fn pass(&mut self, pace: impl AsyncFn(u64, u64) -> bool) -> Result<u64, MoveError> {
+    pub async fn pass(&mut self, throttle: impl AsyncFn(u64, u64) -> bool) -> Result<u64, MoveError> {
         self.log.inner.flush_early().await?;
-        self.copy_changes(&pace, false).await
+        self.copy_changes(&throttle, false).await
     }
 
     /// Completes the copy of the sealed log, with its producers, epochs and transactions, and makes it
@@ -147,7 +147,7 @@ impl<D: Disk> LogMove<D> {
 
     async fn copy_changes(
         &mut self,
-        pace: &impl AsyncFn(u64, u64) -> bool,
+        throttle: &impl AsyncFn(u64, u64) -> bool,
         is_last: bool,
     ) -> Result<u64, MoveError> {
         let files = self.files().await?;
@@ -180,10 +180,11 @@ impl<D: Disk> LogMove<D> {
             // Mark the copy as outdated until it completes. If the file changes meanwhile, the next pass
             // detects it.
             self.copied.insert(name.clone(), FileState { bytes: 0, modified_ms: i64::MIN, ..file });
-            let paced = async |piece, end| pace(piece, copied_bytes + segment_bytes(&file, end - from)).await;
-            match self.copy_file(name, file, from, paced).await {
+            let throttle_piece =
+                async |piece, end| throttle(piece, copied_bytes + segment_bytes(&file, end - from)).await;
+            match self.copy_file(name, file, from, throttle_piece).await {
                 Ok(true) => drop(self.copied.insert(name.clone(), file)),
-                Ok(false) if is_last => return Err(MoveError::Unsuitable),
+                Ok(false) if is_last => return Err(MoveError::NotMovable),
                 Ok(false) => {}
                 Err(error) => return Err(error),
             }
@@ -197,7 +198,7 @@ impl<D: Disk> LogMove<D> {
     async fn files(&self) -> Result<BTreeMap<String, FileState>, MoveError> {
         let log = &self.log.inner;
         if !self.log.is_movable() {
-            return Err(MoveError::Unsuitable);
+            return Err(MoveError::NotMovable);
         }
         let (segments, truncations, has_directory) = {
             let state = log.state.borrow();
@@ -235,7 +236,7 @@ impl<D: Disk> LogMove<D> {
         name: &str,
         file: FileState,
         from: u64,
-        pace: impl AsyncFn(u64, u64) -> bool,
+        throttle: impl AsyncFn(u64, u64) -> bool,
     ) -> Result<bool, MoveError> {
         let (disk, path) = (self.disk(), self.path(false).join(name));
         let source = match disk.open(&self.log.inner.directory().join(name), OpenMode::READ).await {
@@ -261,7 +262,7 @@ impl<D: Disk> LogMove<D> {
             buffer[len..aligned].fill(0);
             copy.write_at(position, &buffer.freeze(), aligned).await?;
             position += len as u64;
-            if !pace(len as u64, position).await {
+            if !throttle(len as u64, position).await {
                 return Err(MoveError::Cancelled);
             }
         }

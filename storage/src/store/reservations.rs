@@ -26,19 +26,19 @@ use tokio::sync::watch;
 const LOGGER: &str = "storage::store::shard_store";
 
 /// Reservations are granted up to the unused space divided by this value.
-const LIMIT_FRACTION: u64 = 4;
+const LIMIT_DIVISOR: u64 = 4;
 /// Once reservations exceed the unused space divided by this value, they are released down to the limit.
-const EXCESS_FRACTION: u64 = 3;
+const EXCESS_DIVISOR: u64 = 3;
 /// Spare files are kept only up to the unused space divided by this value, which leaves space for
 /// preallocation.
-const SPARE_FRACTION: u64 = 5;
+const SPARE_DIVISOR: u64 = 5;
 /// The preallocation steps of all logs add up to the unused space divided by this value. A log holds at most
 /// two steps.
-const STEPS_FRACTION: u64 = 16;
+const STEPS_DIVISOR: u64 = 16;
 const STEP_BYTES_MIN: u64 = 1 << 20;
 /// A reservation is idle if its log has used at most 1/[`PROGRESS_DIVISOR`] of it in this time.
 const IDLE_MS: i64 = 60_000;
-const PROGRESS_FRACTION: u64 = 16;
+const PROGRESS_DIVISOR: u64 = 16;
 /// Idle space that a shard releases per tick. Freeing much in one call can delay commits.
 const IDLE_RELEASE_BYTES: u64 = 64 << 20;
 
@@ -150,37 +150,37 @@ impl Reservations {
     /// The largest step that leaves a share for the other logs. A power of two.
     pub(crate) fn step_bytes_max(&self) -> u64 {
         let logs = self.by_log.borrow().len().max(1) as u64;
-        1 << (self.fraction(STEPS_FRACTION) / self.shards / logs).max(STEP_BYTES_MIN).ilog2()
+        1 << (self.fraction(STEPS_DIVISOR) / self.shards / logs).max(STEP_BYTES_MIN).ilog2()
     }
 
     /// Claims space for a preallocation, unless that exceeds the limit.
     pub(crate) fn claim(&self, bytes: u64, purpose: Purpose) -> Option<InFlight<'_>> {
         match purpose {
-            Purpose::Speed => self.claim_up_to(bytes, self.fraction(LIMIT_FRACTION)),
+            Purpose::Speed => self.claim_up_to(bytes, self.fraction(LIMIT_DIVISOR)),
             Purpose::OversizedBatch => self.claim_up_to(bytes, u64::MAX),
         }
     }
 
     /// Whether [`claim_spare`](Self::claim_spare) would succeed now.
     pub(crate) fn admits_spare(&self, bytes: u64) -> bool {
-        self.total_bytes() + bytes <= self.fraction(SPARE_FRACTION)
+        self.total_bytes() + bytes <= self.fraction(SPARE_DIVISOR)
     }
 
     /// Claims the space of a deleted segment's file, unless that exceeds the limit.
     pub(crate) fn claim_spare(&self, bytes: u64) -> Option<InFlight<'_>> {
-        self.claim_up_to(bytes, self.fraction(SPARE_FRACTION))
+        self.claim_up_to(bytes, self.fraction(SPARE_DIVISOR))
     }
 
     fn claim_up_to(&self, bytes: u64, limit: u64) -> Option<InFlight<'_>> {
         let add = |total: u64| Some(total + bytes).filter(|total| *total <= limit);
         self.volume.total_bytes.fetch_update(SeqCst, SeqCst, add).ok()?;
         self.own_bytes.update(|own| own + bytes);
-        Some(self.keep_counting(bytes))
+        Some(self.hold_reservation(bytes))
     }
 
     /// Keeps `bytes` that no longer belong to a segment or a spare file in the sum until the guard is
     /// dropped.
-    pub(crate) fn keep_counting(&self, bytes: u64) -> InFlight<'_> {
+    pub(crate) fn hold_reservation(&self, bytes: u64) -> InFlight<'_> {
         self.in_flight_bytes.update(|in_flight| in_flight + bytes);
         InFlight { reservations: self, bytes }
     }
@@ -208,7 +208,7 @@ impl Reservations {
     /// How much the volume's shards must release together.
     fn excess_bytes(&self) -> u64 {
         let total = self.total_bytes();
-        if total > self.fraction(EXCESS_FRACTION) { total - self.fraction(LIMIT_FRACTION) } else { 0 }
+        if total > self.fraction(EXCESS_DIVISOR) { total - self.fraction(LIMIT_DIVISOR) } else { 0 }
     }
 
     fn is_releasable(&self, reservation: &Reservation) -> bool {
@@ -256,7 +256,7 @@ impl<D: Disk> Shared<D> {
             let Some(log) = self.log(*index) else { return false };
             let state = log.state.borrow();
             reservation.bytes = state.reserved_bytes();
-            if reservation.bytes < reservation.renewed_bytes - reservation.renewed_bytes / PROGRESS_FRACTION {
+            if reservation.bytes < reservation.renewed_bytes - reservation.renewed_bytes / PROGRESS_DIVISOR {
                 *reservation = Reservation::new(reservation.bytes, Purpose::Speed, now_ms);
             }
             sum += reservation.bytes;
@@ -299,7 +299,7 @@ impl<D: Disk> Shared<D> {
         let mut excess = reservations.excess_bytes();
         while excess > 0 {
             let Some((index, spare)) = self.spares.borrow_mut().take_any() else { break };
-            let _counted = reservations.keep_counting(spare.bytes);
+            let _reservation = reservations.hold_reservation(spare.bytes);
             excess = excess.saturating_sub(spare.bytes);
             // The spare files of a deleted log are removed with its directory.
             if let Some(log) = self.log(index)

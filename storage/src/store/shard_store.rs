@@ -8,7 +8,7 @@ use futures::{
 };
 use uuid::Uuid;
 
-use crate::clock::{MonotonicMs, ProvenWallClockMs};
+use crate::clock::{MonotonicMs, ValidatedWallClockMs};
 use crate::config::LogConfig;
 use crate::data_dir::FormatVersion;
 use crate::disk::Disk;
@@ -19,7 +19,7 @@ use crate::partition::log::{LogInner, PartitionLog, directory_name};
 use crate::partition::read::cold;
 use crate::partition::recovery::segments::{RecoveryError, RecoveryHints};
 use crate::partition::state::Availability;
-use crate::retained::{Retained, SegmentPosition};
+use crate::retained::{RetainedFiles, SegmentPosition};
 use crate::store::checkpoint::Checkpoints;
 use crate::store::checkpoint_log::{self, CheckpointLog};
 use crate::store::config::{
@@ -120,7 +120,7 @@ impl<D: Disk> ShardStore<D> {
         let gates = Rc::new(DiskGates::new(config.device.clone()));
         let block_bytes = (config.cache_bytes / 2).min(RETAINED_BLOCK_BYTES_MAX);
         let load_retained = async |dir: &Path| {
-            Retained::load(disk.clone(), dir, Rc::clone(&gates), block_bytes, now_ms).await
+            RetainedFiles::load(disk.clone(), dir, Rc::clone(&gates), block_bytes, now_ms).await
         };
         let retained = load_retained(&dir).await?;
         let shared = Shared::new(disk.clone(), config, journal, retained, now_ms);
@@ -147,7 +147,7 @@ impl<D: Disk> ShardStore<D> {
                 let retained = load_retained(&old_dir).await?;
                 shared.migrate_spans(&retained).await?;
                 // Shard 0 resolves the spans of partitions that are assigned to no shard.
-                if shard == 0 || !retained.suspects().await?.is_empty() {
+                if shard == 0 || !retained.suspect_spans().await?.is_empty() {
                     old_retained.push(retained);
                 }
                 let Some(found) = read_old_checkpoints(&disk, &old_dir, format_version).await? else {
@@ -160,7 +160,7 @@ impl<D: Disk> ShardStore<D> {
                 }
                 let old_scan = Scan::open(disk.clone(), &old_dir.join("journal")).await?;
                 has_lost_checkpoints |= are_checkpoints_lost(&found, &old_scan, was_opened);
-                checkpoints.were_found |= found.were_found;
+                checkpoints.has_records |= found.has_records;
                 checkpoints.partitions.extend(found.partitions);
                 clean_shards += u32::from(found.is_clean);
                 old_scans.push(old_scan);
@@ -317,7 +317,8 @@ impl<D: Disk> ShardStore<D> {
                     self.shared.move_to_reassigned(*id, &directory).await?;
                 }
                 Ok(_) => {
-                    super::cleanup::strays::set_aside(disk, &self.shared.config.data_dir, &directory).await?
+                    super::cleanup::strays::move_to_strays(disk, &self.shared.config.data_dir, &directory)
+                        .await?
                 }
                 Err(error) if error.is_not_found() => {}
                 Err(error) => return Err(error.into()),
@@ -463,9 +464,13 @@ impl<D: Disk> ShardStore<D> {
     ///
     /// # Errors
     /// The free space cannot be determined, or the journal has failed.
-    pub async fn tick(&self, now_ms: MonotonicMs, proven_ms: ProvenWallClockMs) -> Result<(), StorageError> {
+    pub async fn tick(
+        &self,
+        now_ms: MonotonicMs,
+        validated_ms: ValidatedWallClockMs,
+    ) -> Result<(), StorageError> {
         self.shared.now_ms.set(now_ms);
-        self.shared.proven_ms.set(proven_ms);
+        self.shared.validated_ms.set(validated_ms);
         self.shared.gates.tick(self.shared.is_under_pressure());
         self.shared.saturation.borrow_mut().tick(now_ms, self.shared.counters.appended_bytes.get());
         self.shared.check_span_limit();
@@ -633,7 +638,7 @@ impl<D: Disk> ShardStore<D> {
             stats.producers += state.producers.len();
             stats.log_bytes += state.size_bytes();
             stats.uncleanable_partitions += usize::from(state.uncleanable.is_some());
-            if let Some(ratio) = state.dirty_ratio(shared.proven_ms.get().0) {
+            if let Some(ratio) = state.dirty_ratio(shared.validated_ms.get().0) {
                 stats.max_dirty_ratio = stats.max_dirty_ratio.max(ratio);
             }
             stats.partition_heap_bytes += size_of::<RefCell<LogInner<D>>>() + 32 + state.heap_bytes();

@@ -1,13 +1,13 @@
 //! The state that all logs of a shard share: journal, caches, files, flags and counters.
 
-use crate::clock::{MonotonicMs, ProvenWallClockMs};
+use crate::clock::{MonotonicMs, ValidatedWallClockMs};
 use crate::data_dir::FormatVersion;
 use crate::disk::Disk;
 use crate::error::StorageError;
 use crate::journal::{CommitSeq, Journal, Pressure};
 use crate::partition::log::LogInner;
 use crate::partition::state::LogState;
-use crate::retained::Retained;
+use crate::retained::RetainedFiles;
 use crate::store::cleanup::producers::ProducerLimit;
 use crate::store::cleanup::spares::Spares;
 use crate::store::config::{CommitEvent, JournalBypass, StoreConfig};
@@ -128,7 +128,7 @@ pub(crate) struct Shared<D: Disk> {
     /// The monotonic time of the last tick.
     pub now_ms: Cell<MonotonicMs>,
     /// The validated wall-clock time as of the last tick, used for compaction.
-    pub proven_ms: Cell<ProvenWallClockMs>,
+    pub validated_ms: Cell<ValidatedWallClockMs>,
     /// `producer.id.expiration.ms`, which can change while the store runs.
     pub producer_expiration_ms: Cell<i64>,
     pub producers: ProducerLimit,
@@ -159,7 +159,7 @@ pub(crate) struct Shared<D: Disk> {
     pub commit_observer: RefCell<Option<CommitObserver>>,
     /// Large batches that are written directly to segments.
     pub large_batches: LargeBatchQueue,
-    pub retained: Rc<Retained<D>>,
+    pub retained: Rc<RetainedFiles<D>>,
     pub saturation: RefCell<Saturation>,
     /// Wakes the tasks that wait for a commit to be frozen, which makes its bytes readable.
     pub freeze_notify: Notify,
@@ -181,7 +181,7 @@ impl<D: Disk> Shared<D> {
         disk: D,
         config: StoreConfig,
         journal: Journal<D>,
-        retained: Rc<Retained<D>>,
+        retained: Rc<RetainedFiles<D>>,
         now_ms: MonotonicMs,
     ) -> Rc<Self> {
         let throttle = Throttle::new(2 * config.journal.max_commit_bytes, config.cache_bytes / 10);
@@ -217,7 +217,7 @@ impl<D: Disk> Shared<D> {
             durable: Cell::new(0),
             released: Cell::new(0),
             now_ms: Cell::new(now_ms),
-            proven_ms: Cell::default(),
+            validated_ms: Cell::default(),
             sync_due_ms: Cell::default(),
             cleaner_checked_ms: Cell::new(now_ms),
             free_bytes: Cell::default(),

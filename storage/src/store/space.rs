@@ -13,9 +13,9 @@ const LOGGER: &str = "storage::store::shard_store";
 
 /// The measurement interval, summed over the shards of a disk, is `low_space_bytes` divided by this value.
 /// Appends block after twice the interval.
-const RESERVE_FRACTION: u64 = 8;
+const RESERVE_DIVISOR: u64 = 8;
 /// The space above `low_space_bytes` divided by this value is the interval instead, if it is larger.
-const HEADROOM_FRACTION: u64 = 64;
+const HEADROOM_DIVISOR: u64 = 64;
 const INTERVAL_BYTES_MIN: u64 = 256 << 10;
 /// How long appends wait for the release of reservations. A stalled shard must not block the others.
 const RELEASE_TIMEOUT_MS: i64 = 5_000;
@@ -96,7 +96,7 @@ impl<D: Disk> Shared<D> {
         let (available, limit) = (free.saturating_sub(unflushed_bytes), self.config.low_space_bytes);
         let (headroom, shards) = (available.saturating_sub(limit), u64::from(self.config.shards));
         space.headroom_bytes.set(headroom / shards);
-        let interval = (limit / RESERVE_FRACTION).max(headroom / HEADROOM_FRACTION) / shards;
+        let interval = (limit / RESERVE_DIVISOR).max(headroom / HEADROOM_DIVISOR) / shards;
         space.interval_bytes.set(interval.max(INTERVAL_BYTES_MIN));
 
         let was_low = self.flags.low_space.get().is_some();
@@ -110,7 +110,7 @@ impl<D: Disk> Shared<D> {
         let unused =
             if awaits_space { 0 } else { available.saturating_add(reserved).saturating_sub(threshold) };
         self.limit_reservations(unused, is_short);
-        let awaits_release = self.await_release(is_short && !was_low && !awaits_space && reserved > 0);
+        let awaits_release = self.update_release_wait(is_short && !was_low && !awaits_space && reserved > 0);
         let is_low = is_short && !awaits_release;
         if is_low != was_low {
             tracing::warn!(
@@ -144,7 +144,7 @@ impl<D: Disk> Shared<D> {
 
     /// Starts or stops blocking appends until the volume's reservations are released. Returns whether they
     /// are blocked.
-    fn await_release(&self, could_help: bool) -> bool {
+    fn update_release_wait(&self, could_help: bool) -> bool {
         let (since_ms, now_ms) = (&self.space.awaits_release_since_ms, self.now_ms.get());
         if could_help && since_ms.get().is_none() {
             since_ms.set(Some(now_ms));

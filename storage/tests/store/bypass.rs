@@ -5,7 +5,7 @@ use crate::harness::*;
 use futures::{FutureExt, task::LocalSpawnExt};
 use protocol::records::BatchOptions;
 use std::{cell::Cell, collections::VecDeque, rc::Rc};
-use storage::clock::ProvenWallClockMs;
+use storage::clock::ValidatedWallClockMs;
 use storage::{
     LogConfig, Offset, PartitionSpec, StoreConfig,
     data_dir::FormatVersion,
@@ -191,9 +191,9 @@ fn retention_of_the_only_segment_can_race_with_its_roll() {
         let new = batch(BatchOptions::default(), 1, 1, 200_000, NOW);
         append(&log, &new).unwrap();
         (0..delay).for_each(|_| run.pool.run_until(yield_now()));
-        run.pool.run_until(run.store.enforce_retention(ProvenWallClockMs(NOW))).unwrap();
+        run.pool.run_until(run.store.enforce_retention(ValidatedWallClockMs(NOW))).unwrap();
         run.append_durably(&log, &new);
-        run.pool.run_until(run.store.enforce_retention(ProvenWallClockMs(NOW))).unwrap();
+        run.pool.run_until(run.store.enforce_retention(ValidatedWallClockMs(NOW))).unwrap();
         run.pool.run_until(run.store.flush()).unwrap();
         let expected = [stored(&new, Offset(2)), stored(&new, Offset(3))].concat();
         assert!(run.read_all(&log, Offset(2), 1 << 20) == expected, "delay {delay}");

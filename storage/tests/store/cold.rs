@@ -4,7 +4,7 @@ use crate::harness::*;
 use futures::{FutureExt, future::join};
 use protocol::records::BatchOptions;
 use std::{cell::Cell, rc::Rc};
-use storage::clock::{MonotonicMs, ProvenWallClockMs};
+use storage::clock::{MonotonicMs, ValidatedWallClockMs};
 use storage::{
     LogConfig, Offset, PartitionLog, StoreConfig, StoreStats,
     disk::{SimDisk, sim::SimOp},
@@ -122,7 +122,9 @@ fn read_ahead_for_an_idle_reader_is_dropped_and_counted_as_wasted() {
     }
     run.settle();
     assert!(run.store.stats().read_ahead_bytes > 0);
-    run.pool.run_until(run.store.tick(MonotonicMs(NOW + 60_000), ProvenWallClockMs(NOW + 60_000))).unwrap();
+    run.pool
+        .run_until(run.store.tick(MonotonicMs(NOW + 60_000), ValidatedWallClockMs(NOW + 60_000)))
+        .unwrap();
     let stats = run.store.stats();
     assert_eq!(stats.read_ahead_bytes, 0);
     assert!(stats.read_ahead_wasted_bytes > 0);
@@ -208,7 +210,7 @@ impl InstrumentedStore {
         self.now_ms += 60_000;
         self.run
             .pool
-            .run_until(self.run.store.tick(MonotonicMs(self.now_ms), ProvenWallClockMs(self.now_ms)))
+            .run_until(self.run.store.tick(MonotonicMs(self.now_ms), ValidatedWallClockMs(self.now_ms)))
             .unwrap();
         self.run.settle();
     }

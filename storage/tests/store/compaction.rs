@@ -3,7 +3,7 @@
 use crate::{harness::*, keyed::*};
 use protocol::records::{BatchBuilder, BatchOptions};
 use std::rc::Rc;
-use storage::clock::{MonotonicMs, ProvenWallClockMs};
+use storage::clock::{MonotonicMs, ValidatedWallClockMs};
 use storage::{ActiveProducer, LogConfig, Offset, PartitionLog, cleaner::CleanerConfig, disk::SimDisk};
 
 /// Appends `count` random batches durably.
@@ -197,9 +197,9 @@ fn compact_and_delete_does_both() {
     let clean = found.iter().filter(|row| row.offset < report.clean_end.0).count();
     assert_eq!(clean, 2);
     // The first segment now holds the newest compacted records, and retention uses their timestamps.
-    run.pool.run_until(run.store.enforce_retention(ProvenWallClockMs(NOW + 17_000 + 5_000))).unwrap();
+    run.pool.run_until(run.store.enforce_retention(ValidatedWallClockMs(NOW + 17_000 + 5_000))).unwrap();
     assert_eq!(log.offsets().log_start_offset, Offset(0));
-    run.pool.run_until(run.store.enforce_retention(ProvenWallClockMs(NOW + 17_001 + 5_000))).unwrap();
+    run.pool.run_until(run.store.enforce_retention(ValidatedWallClockMs(NOW + 17_001 + 5_000))).unwrap();
     assert!(log.offsets().log_start_offset.0 >= 18, "{:?}", log.offsets());
 }
 
@@ -213,7 +213,7 @@ fn records_below_the_log_start_stay_deleted() {
     run.pool.run_until(log.delete_records(Offset(57))).unwrap();
     let report = run.clean(NOW).unwrap().unwrap();
     assert_eq!(report.first_dirty, Offset(57));
-    run.pool.run_until(run.store.enforce_retention(ProvenWallClockMs(NOW))).unwrap();
+    run.pool.run_until(run.store.enforce_retention(ValidatedWallClockMs(NOW))).unwrap();
     for restart in [false, true] {
         if restart {
             drop(run);
@@ -364,7 +364,7 @@ fn a_partition_that_is_deleted_during_its_pass_leaves_nothing() {
         };
         let (config, host) = (cleaner_config(), InlineHost);
         let (cleaned, deleted) = pool.run_until(futures::future::join(
-            store.clean_next(&host, &config, ProvenWallClockMs(NOW)),
+            store.clean_next(&host, &config, ValidatedWallClockMs(NOW)),
             deletion,
         ));
         deleted.unwrap();
@@ -387,13 +387,13 @@ fn compaction_on_a_full_disk_loses_nothing_and_resumes_later() {
     run.pool.run_until(run.store.flush()).unwrap();
     let (log, before) = (only_log(&run), log_files(&disk));
     disk.set_free_space(1000);
-    run.pool.run_until(run.store.tick(MonotonicMs(NOW), ProvenWallClockMs(NOW))).unwrap();
+    run.pool.run_until(run.store.tick(MonotonicMs(NOW), ValidatedWallClockMs(NOW))).unwrap();
     run.clean(NOW).unwrap_err();
     assert_eq!(log_files(&disk), before);
     let found = run.rows(&log);
     model.check(&found, "nothing has happened");
     disk.set_free_space(1 << 30);
-    run.pool.run_until(run.store.tick(MonotonicMs(NOW), ProvenWallClockMs(NOW))).unwrap();
+    run.pool.run_until(run.store.tick(MonotonicMs(NOW), ValidatedWallClockMs(NOW))).unwrap();
     let report = run.clean(NOW).unwrap().unwrap();
     let found = run.rows(&log);
     model.check_clean(&found, report.clean_end, "with space");

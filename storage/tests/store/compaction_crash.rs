@@ -193,7 +193,7 @@ fn these_tests_detect_a_disk_that_lies_about_syncs() {
         let (disk, mut model) = (SimDisk::new(3), KeyedModel::default());
         let mut run = prepare(&disk, &mut model, 0);
         let offsets = only_log(&run).offsets();
-        disk.lie_about_syncs();
+        disk.ignore_syncs();
         run.clean(NOW).unwrap().unwrap();
         drop(run);
         let disk = disk.crash(Survival::AnySubset, *seed);

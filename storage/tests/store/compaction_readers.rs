@@ -3,7 +3,7 @@
 use crate::{harness::*, keyed::*};
 use futures::{channel::oneshot, task::LocalSpawnExt};
 use std::{cell::RefCell, rc::Rc};
-use storage::clock::ProvenWallClockMs;
+use storage::clock::ValidatedWallClockMs;
 use storage::{
     LogConfig, Offset, PartitionLog,
     disk::{Disk, DiskFile, OpenMode, SimDisk},
@@ -120,7 +120,7 @@ fn timestamp_lookups_are_correct_during_segment_swaps() {
         };
         let (config, host) = (cleaner_config(), InlineHost);
         let (cleaned, ()) = pool.run_until(futures::future::join(
-            store.clean_next(&host, &config, ProvenWallClockMs(NOW)),
+            store.clean_next(&host, &config, ValidatedWallClockMs(NOW)),
             lookups,
         ));
         cleaned.unwrap().unwrap();
@@ -140,7 +140,7 @@ fn a_pass_that_retention_overtakes_does_not_make_the_log_uncleanable() {
         }
         let (pool, store, config) = (&mut run.pool, &run.store, cleaner_config());
         pool.run_until(store.flush()).unwrap();
-        let mut cleaning = Box::pin(store.clean_next(&InlineHost, &config, ProvenWallClockMs(NOW)));
+        let mut cleaning = Box::pin(store.clean_next(&InlineHost, &config, ValidatedWallClockMs(NOW)));
         if (0..polls).any(|_| pool.run_until(async { futures::poll!(cleaning.as_mut()) }).is_ready()) {
             assert!(overtaken > 2, "it was overtaken at several points");
             break;
@@ -151,7 +151,7 @@ fn a_pass_that_retention_overtakes_does_not_make_the_log_uncleanable() {
         });
         let segments: Vec<_> =
             segments.map(|path| (pool.run_until(disk.open(&path, OpenMode::WRITE)).unwrap(), path)).collect();
-        let mut retention = Box::pin(store.enforce_retention(ProvenWallClockMs(NOW)));
+        let mut retention = Box::pin(store.enforce_retention(ValidatedWallClockMs(NOW)));
         let is_retention_done = (0..1000).any(|_| {
             pool.run_until_stalled();
             pool.run_until(async { futures::poll!(retention.as_mut()) }).is_ready()

@@ -224,7 +224,7 @@ fn aborted_batches_and_unneeded_markers_are_eventually_removed() {
     // Each pass needs new data. The first removes batches, the second sets the markers' delete horizon, and
     // the third removes them.
     for pass in 0..4 {
-        run.pool.run_until(run.store.enforce_retention(storage::ProvenWallClockMs(NOW))).unwrap();
+        run.pool.run_until(run.store.enforce_retention(storage::ValidatedWallClockMs(NOW))).unwrap();
         for _ in 0..2 {
             let mut builder = BatchBuilder::new(BatchOptions::default());
             builder.append(NOW, Some(&u64::MAX.to_be_bytes()), Some(&[0; 4000]), &[]);

@@ -4,7 +4,7 @@
 use crate::harness::*;
 use protocol::records::{BatchOptions, BatchView, iter_batches};
 use std::{collections::BTreeMap, rc::Rc};
-use storage::clock::ProvenWallClockMs;
+use storage::clock::ValidatedWallClockMs;
 use storage::{
     AppendError, Offset, PartitionLog, PartitionSpec, StoreConfig,
     disk::{SimDisk, sim::Survival},
@@ -109,7 +109,7 @@ fn run_workload(
                 }
             }
             2 => {
-                let _ = run.pool.run_until(run.store.enforce_retention(ProvenWallClockMs(NOW)));
+                let _ = run.pool.run_until(run.store.enforce_retention(ValidatedWallClockMs(NOW)));
             }
             3 => run.settle_and_drain(),
             4 => {
@@ -441,7 +441,7 @@ fn the_checker_reports_loss_when_syncs_lie() {
         let specs = specs();
         let mut models = vec![Model::default(); PARTITIONS as usize];
         let disk = SimDisk::new(9);
-        disk.lie_about_syncs();
+        disk.ignore_syncs();
         let mut run = Run::open(&disk, small_store_config(0, 1), specs.clone()).unwrap();
         run_workload(&mut run, &specs, &mut models, &mut Random(9), 100);
         drop(run);

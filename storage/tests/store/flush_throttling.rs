@@ -4,7 +4,7 @@ use crate::harness::*;
 use futures::FutureExt;
 use protocol::records::BatchOptions;
 use std::{cell::Cell, rc::Rc, sync::Arc};
-use storage::clock::{MonotonicMs, ProvenWallClockMs};
+use storage::clock::{MonotonicMs, ValidatedWallClockMs};
 use storage::{
     LogConfig, PartitionSpec, StoreConfig,
     disk::{SimDisk, sim::SimOp},
@@ -74,7 +74,7 @@ impl Store {
     /// Makes a flush round due, and returns the number of rounds completed by the time the store is idle.
     fn rounds_after_a_minute(&mut self) -> u64 {
         let (before, now) = (self.run.store.stats().flush_rounds, NOW + 60_000);
-        self.run.pool.run_until(self.run.store.tick(MonotonicMs(now), ProvenWallClockMs(now))).unwrap();
+        self.run.pool.run_until(self.run.store.tick(MonotonicMs(now), ValidatedWallClockMs(now))).unwrap();
         self.run.settle();
         self.run.store.stats().flush_rounds - before
     }
@@ -106,7 +106,7 @@ fn the_flusher_is_throttled_while_commits_are_frequent() {
                 store
                     .run
                     .store
-                    .tick(MonotonicMs(NOW + second * 1000), ProvenWallClockMs(NOW + second * 1000)),
+                    .tick(MonotonicMs(NOW + second * 1000), ValidatedWallClockMs(NOW + second * 1000)),
             )
             .unwrap();
     }

@@ -6,7 +6,7 @@ use protocol::{
     records::{BatchBuilder, BatchOptions, RecordIter, decompress, iter_batches},
 };
 use std::{collections::BTreeMap, rc::Rc};
-use storage::clock::ProvenWallClockMs;
+use storage::clock::ValidatedWallClockMs;
 pub(crate) use storage::wake::yield_now;
 use storage::{
     AppendError, AppendOutcome, LogConfig, Offset, PartitionLog, StorageError,
@@ -79,7 +79,7 @@ impl Run {
         now_ms: i64,
     ) -> Result<Option<CleanReport>, StorageError> {
         self.pool.run_until(self.store.flush())?;
-        self.pool.run_until(self.store.clean_next(&InlineHost, config, ProvenWallClockMs(now_ms)))
+        self.pool.run_until(self.store.clean_next(&InlineHost, config, ValidatedWallClockMs(now_ms)))
     }
 
     /// All records of a log from its start.

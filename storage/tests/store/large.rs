@@ -7,7 +7,7 @@ use protocol::{
     records::{BatchOptions, iter_batches},
 };
 use std::{path::PathBuf, rc::Rc};
-use storage::clock::{MonotonicMs, ProvenWallClockMs};
+use storage::clock::{MonotonicMs, ValidatedWallClockMs};
 use storage::{
     AppendError, LogConfig, Offset, PartitionLog, PartitionSpec, StorageError, StoreConfig,
     disk::{SimDisk, sim::Survival},
@@ -189,13 +189,13 @@ fn a_large_batch_on_a_full_disk_waits_for_space_without_failing_the_store() {
     let (mut run, expected, commit) = with_blocked_large_batch(&disk, &specs);
     let mut durable = Box::pin(run.store.durable(commit));
     for _ in 0..3 {
-        run.pool.run_until(run.store.tick(MonotonicMs(NOW), ProvenWallClockMs(NOW))).unwrap();
+        run.pool.run_until(run.store.tick(MonotonicMs(NOW), ValidatedWallClockMs(NOW))).unwrap();
         run.settle();
         assert!(run.store.writable().is_err() && durable.as_mut().now_or_never().is_none());
     }
     disk.clear_disk_full();
     for _ in 0..2 {
-        run.pool.run_until(run.store.tick(MonotonicMs(NOW), ProvenWallClockMs(NOW))).unwrap();
+        run.pool.run_until(run.store.tick(MonotonicMs(NOW), ValidatedWallClockMs(NOW))).unwrap();
         run.settle();
     }
     assert_eq!(durable.now_or_never().map(|outcome| outcome.is_ok()), Some(true));

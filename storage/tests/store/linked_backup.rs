@@ -9,7 +9,7 @@ use std::{
     rc::Rc,
 };
 use storage::{
-    LogConfig, Offset, PartitionSpec, ProvenWallClockMs, StoreConfig,
+    LogConfig, Offset, PartitionSpec, StoreConfig, ValidatedWallClockMs,
     disk::{Disk, SimDisk, sim::Survival},
 };
 
@@ -76,7 +76,7 @@ fn a_hard_linked_backup_stays_unchanged_and_can_be_opened() {
         let mut run = open(&disk, DATA);
         fill(&mut run, 1, 30);
         run.pool.run_until(run.store.flush()).unwrap();
-        run.pool.run_until(run.store.enforce_retention(ProvenWallClockMs(NOW + 1))).unwrap();
+        run.pool.run_until(run.store.enforce_retention(ValidatedWallClockMs(NOW + 1))).unwrap();
         fill(&mut run, 2, if is_crashed { 3 } else { 0 });
         let expected = contents(&mut run);
         match is_crashed {
@@ -97,7 +97,7 @@ fn a_hard_linked_backup_stays_unchanged_and_can_be_opened() {
             run.pool.run_until(run.store.truncate_to(&logs[1].id(), Offset(log_end.0 - 5))).unwrap();
             fill(&mut run, 3 + round, 40);
             run.clean(NOW).unwrap();
-            run.pool.run_until(run.store.enforce_retention(ProvenWallClockMs(NOW + 1))).unwrap();
+            run.pool.run_until(run.store.enforce_retention(ValidatedWallClockMs(NOW + 1))).unwrap();
             run.pool.run_until(run.store.delete_partition(&logs[4].id())).unwrap();
             run.pool.run_until(run.store.create_partition(logs[4].clone())).unwrap();
             fill(&mut run, 5 + round, 5);

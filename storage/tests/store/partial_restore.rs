@@ -6,7 +6,7 @@ use protocol::records::BatchOptions;
 use std::{path::PathBuf, rc::Rc};
 use storage::{
     Offset, PartitionSpec,
-    clock::{ProvenWallClockMs, WallClockMs},
+    clock::{ValidatedWallClockMs, WallClockMs},
     disk::{Disk, SimDisk, sim::Survival},
 };
 
@@ -52,7 +52,7 @@ fn restore_after_a_deletion(early: u64, is_clean: bool) -> (SimDisk, Vec<Vec<u8>
     let log = run.log(&spec);
     run.pool.run_until(log.delete_records(Offset(60))).unwrap();
     run.pool.run_until(run.store.flush()).unwrap();
-    run.pool.run_until(run.store.enforce_retention(ProvenWallClockMs(NOW))).unwrap();
+    run.pool.run_until(run.store.enforce_retention(ValidatedWallClockMs(NOW))).unwrap();
     run.shutdown();
     assert!(disk.content("/data/topics/orders-0/00000000000000000000.log".as_ref()).is_none());
     restore(&disk, &backup);

@@ -4,7 +4,7 @@
 use crate::harness::*;
 use protocol::records::{BatchOptions, BatchView};
 use std::rc::Rc;
-use storage::clock::{MonotonicMs, ProvenWallClockMs, WallClockMs};
+use storage::clock::{MonotonicMs, ValidatedWallClockMs, WallClockMs};
 use storage::{AppendError, AppendOutcome, Offset, PartitionLog, StoreConfig, disk::SimDisk};
 
 const LIMIT: usize = 64;
@@ -67,7 +67,7 @@ impl Shard {
     fn advance(&mut self, ms: i64, check_interval_ms: i64) {
         for _ in 0..ms / 1000 {
             self.now_ms += 1000;
-            let tick = self.run.store.tick(MonotonicMs(self.now_ms), ProvenWallClockMs(NOW));
+            let tick = self.run.store.tick(MonotonicMs(self.now_ms), ValidatedWallClockMs(NOW));
             self.run.pool.run_until(tick).unwrap();
             self.run.store.check_producers(check_interval_ms);
         }

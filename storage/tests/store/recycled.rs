@@ -9,7 +9,7 @@ use std::{
     rc::Rc,
     task::Poll,
 };
-use storage::clock::{MonotonicMs, ProvenWallClockMs};
+use storage::clock::{MonotonicMs, ValidatedWallClockMs};
 use storage::{
     LogConfig, Offset, PartitionLog, PartitionSpec, ReadError, StoreConfig,
     disk::{BLOCK, Disk, DiskFile, OpenMode, SimDisk, sim::Survival},
@@ -67,11 +67,11 @@ impl Shard {
         let Run { pool, store, .. } = &mut self.run;
         pool.run_until(store.flush()).unwrap();
         pool.run_until(self.log.delete_records(Offset(count * BATCHES_IN_SEGMENT))).unwrap();
-        pool.run_until(store.enforce_retention(ProvenWallClockMs(NOW))).unwrap();
+        pool.run_until(store.enforce_retention(ValidatedWallClockMs(NOW))).unwrap();
     }
 
     fn tick(&mut self, after_ms: i64) {
-        let tick = self.run.store.tick(MonotonicMs(NOW + after_ms), ProvenWallClockMs(NOW));
+        let tick = self.run.store.tick(MonotonicMs(NOW + after_ms), ValidatedWallClockMs(NOW));
         self.run.pool.run_until(tick).unwrap();
     }
 

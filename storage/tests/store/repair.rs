@@ -455,7 +455,7 @@ fn retention_does_not_trust_a_damaged_time_index() {
         .step_by(12)
         .for_each(|entry| disk.corrupt(&index, entry + 2, 1));
     let (mut run, log) = open(&disk);
-    let report = run.pool.run_until(run.store.enforce_retention(storage::ProvenWallClockMs(NOW))).unwrap();
+    let report = run.pool.run_until(run.store.enforce_retention(storage::ValidatedWallClockMs(NOW))).unwrap();
     assert_eq!((report.deleted_segments, log.offsets().log_start_offset), (0, Offset::ZERO));
 }
 
@@ -522,13 +522,15 @@ fn a_stale_compacted_log_is_aligned_with_a_shorter_leader_and_keeps_its_own_end(
         disk.set_free_space(free_bytes);
         run.pool
             .run_until(
-                run.store
-                    .tick(storage::MonotonicMs(60_000 + free_bytes as i64), storage::ProvenWallClockMs(NOW)),
+                run.store.tick(
+                    storage::MonotonicMs(60_000 + free_bytes as i64),
+                    storage::ValidatedWallClockMs(NOW),
+                ),
             )
             .unwrap();
         assert_eq!(run.store.writable().is_ok(), free_bytes > 0);
         run.pool.run_until(run.store.mark_stale(&log)).unwrap();
-        assert!(log.damage().is_mixed);
+        assert!(log.damage().needs_resync);
     }
     run.pool.run_until(run.store.repair(&log, &peer)).unwrap();
     assert_eq!((log.is_damaged(), unreadable_offsets(&mut run, &log, &all)), (false, vec![0, 1, 2, 3]));

@@ -6,7 +6,7 @@ use protocol::records::BatchOptions;
 use std::{rc::Rc, sync::Arc};
 use storage::{
     AppendError, LogConfig, Offset, PartitionSpec, StoreConfig,
-    clock::{MonotonicMs, ProvenWallClockMs},
+    clock::{MonotonicMs, ValidatedWallClockMs},
     disk::{SimDisk, sim::Survival},
     store::Device,
 };
@@ -59,7 +59,7 @@ impl Shard {
     }
 
     fn measure(&mut self, after_ms: i64) {
-        let tick = self.run.store.tick(MonotonicMs(NOW + after_ms), ProvenWallClockMs(NOW));
+        let tick = self.run.store.tick(MonotonicMs(NOW + after_ms), ValidatedWallClockMs(NOW));
         self.run.pool.run_until(tick).unwrap();
     }
 
@@ -217,7 +217,7 @@ fn spare_files_count_towards_the_limit_and_are_released_when_it_shrinks() {
     shard.run.pool.run_until(shard.run.store.flush()).unwrap();
     shard.run.pool.run_until(log.delete_records(Offset(110))).unwrap();
     shard.tick(1);
-    shard.run.pool.run_until(shard.run.store.enforce_retention(ProvenWallClockMs(NOW))).unwrap();
+    shard.run.pool.run_until(shard.run.store.enforce_retention(ValidatedWallClockMs(NOW))).unwrap();
     let spare_bytes = |shard: &Shard| shard.file_bytes(|name| name.contains(".spare"));
     assert!((2 * MIB..5 * MIB).contains(&spare_bytes(&shard)), "{} of 11 MB", spare_bytes(&shard));
     shard.leave_free(2 * MIB);

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
 use protocol::records::BatchOptions;
-use storage::clock::{MonotonicMs, ProvenWallClockMs};
+use storage::clock::{MonotonicMs, ValidatedWallClockMs};
 use storage::data_dir::FormatVersion;
 use storage::disk::sim::{SimOp, Survival};
 use storage::disk::{BLOCK, Disk, SimDisk};
@@ -70,7 +70,10 @@ impl Topic {
     }
 
     fn tick(&mut self, ms: i64) {
-        self.run.pool.run_until(self.run.store.tick(MonotonicMs(NOW + ms), ProvenWallClockMs(NOW))).unwrap();
+        self.run
+            .pool
+            .run_until(self.run.store.tick(MonotonicMs(NOW + ms), ValidatedWallClockMs(NOW)))
+            .unwrap();
         self.run.settle();
     }
 
@@ -202,7 +205,11 @@ fn records_deleted_by_retention_are_never_drained() {
         topic.specs[0].topic_id,
         &Rc::new(LogConfig { retention_ms: 1, ..small_log_config() }),
     );
-    topic.run.pool.run_until(topic.run.store.enforce_retention(ProvenWallClockMs(NOW + MINUTE_MS))).unwrap();
+    topic
+        .run
+        .pool
+        .run_until(topic.run.store.enforce_retention(ValidatedWallClockMs(NOW + MINUTE_MS)))
+        .unwrap();
     topic.run.settle();
     let stats = topic.run.store.stats();
     assert_eq!((stats.log_bytes, data_files(&topic.disk)), (0, Vec::new()));

@@ -4,7 +4,7 @@ use crate::harness::*;
 use futures::{FutureExt, task::noop_waker_ref};
 use protocol::records::BatchOptions;
 use std::{rc::Rc, task::Context};
-use storage::clock::{MonotonicMs, ProvenWallClockMs};
+use storage::clock::{MonotonicMs, ValidatedWallClockMs};
 use storage::{
     LogConfig, Offset, PartitionSpec, StoreConfig,
     disk::{
@@ -46,7 +46,7 @@ fn assert_failed(run: &mut Run) {
     for second in 1..4 {
         // The tick of a failed store may return an error.
         let _ = run.pool.run_until(
-            run.store.tick(MonotonicMs(NOW + 100_000 * second), ProvenWallClockMs(NOW + 100_000 * second)),
+            run.store.tick(MonotonicMs(NOW + 100_000 * second), ValidatedWallClockMs(NOW + 100_000 * second)),
         );
         run.settle();
     }
@@ -150,7 +150,7 @@ fn a_journal_that_could_not_grow_resumes_when_space_is_freed() {
     run.settle();
     fill(&mut run);
     disk.clear_disk_full();
-    run.pool.run_until(run.store.tick(MonotonicMs(NOW + 1000), ProvenWallClockMs(NOW + 1000))).unwrap();
+    run.pool.run_until(run.store.tick(MonotonicMs(NOW + 1000), ValidatedWallClockMs(NOW + 1000))).unwrap();
     run.settle();
     append_one(&mut run, &specs[0], 1000);
 }

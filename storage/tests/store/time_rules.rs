@@ -5,8 +5,8 @@ use crate::{harness::*, keyed::*};
 use protocol::records::{BatchBuilder, BatchOptions, Origin};
 use std::rc::Rc;
 use storage::{
-    AppendContext, LeaderEpoch, LogConfig, Offset, PartitionLog, PartitionSpec, ProvenWallClockMs,
-    StoreConfig, WallClockMs,
+    AppendContext, LeaderEpoch, LogConfig, Offset, PartitionLog, PartitionSpec, StoreConfig,
+    ValidatedWallClockMs, WallClockMs,
     cleaner::CleanReport,
     disk::{SimDisk, sim::Survival},
 };
@@ -14,7 +14,7 @@ use storage::{
 /// Runs one compaction pass as the broker does, without a preceding flush.
 fn clean(run: &mut Run, now_ms: i64) -> Option<CleanReport> {
     run.pool
-        .run_until(run.store.clean_next(&InlineHost, &cleaner_config(), ProvenWallClockMs(now_ms)))
+        .run_until(run.store.clean_next(&InlineHost, &cleaner_config(), ValidatedWallClockMs(now_ms)))
         .unwrap()
 }
 
@@ -89,9 +89,9 @@ fn retention_by_time_applies_to_records_that_are_only_in_the_journal() {
         (0..3).for_each(|i| put(&mut run, &log, i, &[1; 100], NOW));
     }
     let start = |run: &Run, n: usize| run.log(&specs[n]).offsets().log_start_offset;
-    run.pool.run_until(run.store.enforce_retention(ProvenWallClockMs(NOW + 5_000))).unwrap();
+    run.pool.run_until(run.store.enforce_retention(ValidatedWallClockMs(NOW + 5_000))).unwrap();
     assert_eq!((start(&run, 0), flushed(&run)), (Offset(0), 0));
-    let report = run.pool.run_until(run.store.enforce_retention(ProvenWallClockMs(NOW + 5_001))).unwrap();
+    let report = run.pool.run_until(run.store.enforce_retention(ValidatedWallClockMs(NOW + 5_001))).unwrap();
     assert_eq!((report.deleted_segments, start(&run, 0), start(&run, 1)), (1, Offset(3), Offset(0)));
     drop(run);
     let disk = disk.crash(Survival::Nothing, 2);
@@ -150,7 +150,7 @@ fn records_without_timestamps_expire_by_the_time_of_the_last_append() {
         }
         let log = run.log(&specs[0]);
         for (now_ms, log_start) in [(NOW + 60_000, 0), (NOW + 60_001, 2)] {
-            run.pool.run_until(run.store.enforce_retention(ProvenWallClockMs(now_ms))).unwrap();
+            run.pool.run_until(run.store.enforce_retention(ValidatedWallClockMs(now_ms))).unwrap();
             let found = log.offsets().log_start_offset;
             assert_eq!(found, Offset(log_start), "{event:?}, after {} ms", now_ms - NOW);
         }

@@ -8,7 +8,7 @@ use std::{collections::BTreeMap, ops::Range, rc::Rc};
 use storage::{
     ActiveProducer, AppendError, AppendOutcome, LogConfig, Offset, OpenTransaction, PartitionLog,
     PartitionSpec, ProducerId,
-    clock::{MonotonicMs, ProvenWallClockMs, WallClockMs},
+    clock::{MonotonicMs, ValidatedWallClockMs, WallClockMs},
     disk::{Disk, SimDisk, sim::Survival},
     journal::Durability,
     partition::{RecordSource, RepairFetch},
@@ -259,7 +259,7 @@ fn a_producer_with_an_open_transaction_does_not_expire() {
     produce(&log, data(8, 0, 0, false), 1).unwrap();
     all_durable(&mut run);
     let mut producers_at = |ms: i64| {
-        let proven = ProvenWallClockMs(NOW);
+        let proven = ValidatedWallClockMs(NOW);
         run.pool.run_until(run.store.tick(MonotonicMs(NOW + ms), proven)).unwrap();
         run.pool.run_until(run.store.enforce_retention(proven)).unwrap();
         log.producers().iter().map(|state| state.producer_id.0).collect::<Vec<_>>()
@@ -284,7 +284,7 @@ fn retention_may_pass_an_open_transaction() {
     run.pool.run_until(log.delete_records(Offset(60))).unwrap();
     assert_eq!(last_stable_offset(&log), 60);
     run.pool.run_until(run.store.flush()).unwrap();
-    run.pool.run_until(run.store.enforce_retention(ProvenWallClockMs(NOW))).unwrap();
+    run.pool.run_until(run.store.enforce_retention(ValidatedWallClockMs(NOW))).unwrap();
     assert!(log.first_batch_offset() > Offset(0));
     drop(run);
     let (mut run, log) = open(&disk, &spec(0, &Rc::new(small_segments())));
@@ -376,7 +376,7 @@ fn closed_segments_index_aborted_transactions_and_damaged_indexes_are_rebuilt() 
     }
     // Retention deletes the transaction indexes with their segments.
     run.pool.run_until(log.delete_records(Offset(220))).unwrap();
-    run.pool.run_until(run.store.enforce_retention(ProvenWallClockMs(NOW))).unwrap();
+    run.pool.run_until(run.store.enforce_retention(ValidatedWallClockMs(NOW))).unwrap();
     assert_eq!(indexes(&disk).len(), 0);
     // A reader that fetched this range earlier must get an error, or it would treat all records as committed.
     run.pool.run_until(log.aborted_transactions(Offset(0), Offset(22))).unwrap_err();

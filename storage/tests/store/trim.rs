@@ -3,7 +3,7 @@
 use crate::harness::*;
 use protocol::records::BatchOptions;
 use std::rc::Rc;
-use storage::clock::{MonotonicMs, ProvenWallClockMs};
+use storage::clock::{MonotonicMs, ValidatedWallClockMs};
 use storage::{
     AppendError, JournalError, LeaderEpoch, LogConfig, Offset, PartitionSpec, ReadError, StorageError,
     WakeSignal,
@@ -32,7 +32,7 @@ fn retention_by_size_deletes_whole_segments_from_the_front() {
     let disk = SimDisk::new(1);
     let (mut run, spec, all) = filled(&disk, LogConfig { retention_bytes: 40_000, ..small_log_config() });
     let log = run.log(&spec);
-    let report = run.pool.run_until(run.store.enforce_retention(ProvenWallClockMs(NOW))).unwrap();
+    let report = run.pool.run_until(run.store.enforce_retention(ValidatedWallClockMs(NOW))).unwrap();
     assert!(report.deleted_segments > 2, "{report:?}");
     let offsets = log.offsets();
     assert!((40_000..60_000).contains(&log.size_bytes()), "{}", log.size_bytes());
@@ -54,9 +54,9 @@ fn retention_by_time_empties_a_log_and_keeps_its_end_offset() {
     let disk = SimDisk::new(2);
     let (mut run, spec, _) = filled(&disk, LogConfig { retention_ms: 5_000, ..small_log_config() });
     let log = run.log(&spec);
-    run.pool.run_until(run.store.enforce_retention(ProvenWallClockMs(NOW + 5_000))).unwrap();
+    run.pool.run_until(run.store.enforce_retention(ValidatedWallClockMs(NOW + 5_000))).unwrap();
     assert_eq!(log.offsets().log_start_offset, Offset(0), "nothing is old enough");
-    run.pool.run_until(run.store.enforce_retention(ProvenWallClockMs(NOW + 1_000_000))).unwrap();
+    run.pool.run_until(run.store.enforce_retention(ValidatedWallClockMs(NOW + 1_000_000))).unwrap();
     assert_eq!((log.offsets().log_start_offset, log.size_bytes()), (Offset(200), 0));
     assert_eq!(disk.files().iter().filter(|f| f.extension().is_some_and(|e| e == "log")).count(), 1);
     for clean in [false, true] {
@@ -93,7 +93,7 @@ fn deleted_records_stay_deleted() {
     // The batch that holds offset 101 is returned whole; consumers skip the earlier records.
     assert_eq!(run.read_all(&log, Offset(101), 5000), all[50..].concat());
     assert_eq!(run.pool.run_until(log.delete_records(Offset(-1))).unwrap(), Offset(200));
-    let report = run.pool.run_until(run.store.enforce_retention(ProvenWallClockMs(NOW))).unwrap();
+    let report = run.pool.run_until(run.store.enforce_retention(ValidatedWallClockMs(NOW))).unwrap();
     assert!(report.deleted_segments > 3);
     assert!(run.read_all(&log, Offset(200), 1000).is_empty());
 }
@@ -189,7 +189,7 @@ fn low_space_rejects_appends_while_reads_continue() {
     let disk = SimDisk::new(7);
     let (mut run, spec, all) = filled(&disk, small_log_config());
     disk.set_free_space(1000);
-    run.pool.run_until(run.store.tick(MonotonicMs(NOW), ProvenWallClockMs(NOW))).unwrap();
+    run.pool.run_until(run.store.tick(MonotonicMs(NOW), ValidatedWallClockMs(NOW))).unwrap();
     let log = run.log(&spec);
     let bytes = batch(BatchOptions::default(), 1, 1, 10, NOW);
     let error = append(&log, &bytes).unwrap_err();
@@ -197,7 +197,7 @@ fn low_space_rejects_appends_while_reads_continue() {
     assert!(run.store.writable().is_err());
     assert_eq!(run.read_all(&log, Offset(0), 5000), all.concat());
     disk.set_free_space(1 << 30);
-    run.pool.run_until(run.store.tick(MonotonicMs(NOW), ProvenWallClockMs(NOW))).unwrap();
+    run.pool.run_until(run.store.tick(MonotonicMs(NOW), ValidatedWallClockMs(NOW))).unwrap();
     run.append_durably(&log, &bytes);
 }
 
@@ -210,7 +210,7 @@ fn a_log_may_use_the_reserve_until_it_is_needed_for_acknowledged_data() {
     let bytes = batch(BatchOptions::default(), 1, 1, 10, NOW);
     let mut with_free_space = |bytes: u64| {
         disk.set_free_space(bytes);
-        run.pool.run_until(run.store.tick(MonotonicMs(NOW), ProvenWallClockMs(NOW))).unwrap();
+        run.pool.run_until(run.store.tick(MonotonicMs(NOW), ValidatedWallClockMs(NOW))).unwrap();
         run.store.writable().is_ok()
     };
     // The harness has a limit of 1 MiB.
@@ -235,14 +235,14 @@ fn low_space_is_reported_instead_of_the_sequence_gap_that_it_causes() {
     };
     run.append_durably(&log, &batch_at(0));
     disk.set_free_space(1000);
-    run.pool.run_until(run.store.tick(MonotonicMs(NOW), ProvenWallClockMs(NOW))).unwrap();
+    run.pool.run_until(run.store.tick(MonotonicMs(NOW), ValidatedWallClockMs(NOW))).unwrap();
     for sequence in [1, 2] {
         let error = append(&log, &batch_at(sequence)).unwrap_err();
         assert_eq!(error.code(), protocol::ErrorCode::KAFKA_STORAGE_ERROR, "{sequence}");
     }
     assert!(append(&log, &batch_at(0)).unwrap().duplicate, "a duplicate needs no space");
     disk.set_free_space(1 << 30);
-    run.pool.run_until(run.store.tick(MonotonicMs(NOW), ProvenWallClockMs(NOW))).unwrap();
+    run.pool.run_until(run.store.tick(MonotonicMs(NOW), ValidatedWallClockMs(NOW))).unwrap();
     let error = append(&log, &batch_at(2)).unwrap_err();
     assert_eq!(error.code(), protocol::ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER);
     run.append_durably(&log, &batch_at(1));
@@ -264,13 +264,13 @@ fn after_a_full_disk_appends_are_rejected_until_a_flush_succeeds_despite_reporte
         let _ = append(&log, &bytes);
     }
     for _ in 0..3 {
-        run.pool.run_until(run.store.tick(MonotonicMs(NOW), ProvenWallClockMs(NOW))).unwrap();
+        run.pool.run_until(run.store.tick(MonotonicMs(NOW), ValidatedWallClockMs(NOW))).unwrap();
         run.settle();
         assert!(run.store.writable().is_err());
     }
     disk.clear_disk_full();
     for _ in 0..2 {
-        run.pool.run_until(run.store.tick(MonotonicMs(NOW), ProvenWallClockMs(NOW))).unwrap();
+        run.pool.run_until(run.store.tick(MonotonicMs(NOW), ValidatedWallClockMs(NOW))).unwrap();
         run.settle();
     }
     run.append_durably(&log, &bytes);
@@ -329,7 +329,9 @@ fn data_written_before_the_disk_filled_up_is_synced_even_if_the_next_round_is_sm
     let mut tick = |run: &mut Run| {
         ticks += 1;
         run.pool
-            .run_until(run.store.tick(MonotonicMs(NOW + 2000 * ticks), ProvenWallClockMs(NOW + 2000 * ticks)))
+            .run_until(
+                run.store.tick(MonotonicMs(NOW + 2000 * ticks), ValidatedWallClockMs(NOW + 2000 * ticks)),
+            )
             .unwrap();
         run.settle();
     };
@@ -356,7 +358,7 @@ fn free_space_is_measured_between_ticks_under_load() {
     let (mut run, spec, _) = filled(&disk, small_log_config());
     let log = run.log(&spec);
     disk.set_free_space(2 << 20);
-    run.pool.run_until(run.store.tick(MonotonicMs(NOW), ProvenWallClockMs(NOW))).unwrap();
+    run.pool.run_until(run.store.tick(MonotonicMs(NOW), ValidatedWallClockMs(NOW))).unwrap();
     disk.set_free_space(1000);
     let (bytes, mut appended) = (batch(BatchOptions::default(), 1, 1, 4000, NOW), 0);
     while run.store.writable().is_ok() {
@@ -374,7 +376,7 @@ fn unflushed_records_count_as_used_space() {
     let log = run.log(&spec);
     run.append_durably(&log, &batch(BatchOptions::default(), 1, 1, 4000, NOW));
     disk.set_free_space((1 << 20) + 1000);
-    run.pool.run_until(run.store.tick(MonotonicMs(NOW), ProvenWallClockMs(NOW))).unwrap();
+    run.pool.run_until(run.store.tick(MonotonicMs(NOW), ValidatedWallClockMs(NOW))).unwrap();
     assert!(run.store.writable().is_err());
 }
 

@@ -9,7 +9,7 @@ use futures::{
 };
 use protocol::records::{BatchBuilder, BatchOptions};
 use std::{cell::RefCell, pin::pin, rc::Rc};
-use storage::clock::ProvenWallClockMs;
+use storage::clock::ValidatedWallClockMs;
 use storage::{LogConfig, Offset, ReadError, disk::SimDisk};
 
 const TRUNCATION_OFFSET: Offset = Offset(20);
@@ -153,7 +153,7 @@ fn compacted_output_of_truncated_records_does_not_replace_newer_records() {
             }
             store.flush().await.unwrap();
         };
-        let cleaning = store.clean_next(&InlineHost, &config, ProvenWallClockMs(NOW));
+        let cleaning = store.clean_next(&InlineHost, &config, ValidatedWallClockMs(NOW));
         let (cleaned, ()) = run.pool.run_until(join(cleaning, truncate_and_append));
         cleaned.unwrap();
         let rows = run.rows(&log);

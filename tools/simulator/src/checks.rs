@@ -85,7 +85,7 @@ impl World {
         }
         let running = self.nodes.iter().filter(|node| node.process.is_some());
         let mut replicas = running.flat_map(|node| node.machine.shard().replicas().all());
-        let proposing = replicas.find(|replica| replica.awaits_controller())?;
+        let proposing = replicas.find(|replica| replica.has_pending_isr_change())?;
         Some((Some(proposing.id), "an ISR change is not committed".to_owned()))
     }
 

@@ -16,7 +16,7 @@ pub(crate) enum Tampering {
     DamageFiles,
     /// The node's last disk backup is restored. The fields are the term and last index that the node had
     /// reached in the metadata quorum.
-    Restore { term: u64, last: u64 },
+    Restore { term: u64, last_index: u64 },
 }
 
 impl World {
@@ -40,7 +40,7 @@ impl World {
     pub(super) fn back_up_or_restore(&mut self, node: usize) {
         let Some(QuorumStatus { term, last_index: last, .. }) = self.quorum_status(node) else { return };
         if self.nodes[node].machine.has_backup() {
-            self.stop_and_tamper(node, Tampering::Restore { term, last });
+            self.stop_and_tamper(node, Tampering::Restore { term, last_index: last });
         } else if self.is_unfenced(node) && self.is_intact() && !self.awaits_restore() {
             self.inject(Fault::CrashBriefly(node));
             self.nodes[node].machine.back_up();
@@ -60,7 +60,7 @@ impl World {
         if !self.is_ending && self.nodes[node].process.is_none() && self.may_lose_logs(node) {
             match tampering {
                 Tampering::DamageFiles => self.damage_files(node),
-                Tampering::Restore { term, last } if self.may_roll_back(node, term, last) => {
+                Tampering::Restore { term, last_index: last } if self.may_roll_back(node, term, last) => {
                     self.nodes[node].machine.restore();
                     self.nodes[node].is_wiped = true;
                     self.oracle.count("restored backups", 1);
@@ -124,11 +124,13 @@ impl World {
 
     /// Whether a node's metadata may be rolled back. A restored voter keeps voting until it is detected, so
     /// the other voters must have everything that it has acknowledged.
-    fn may_roll_back(&self, node: usize, term: u64, last: u64) -> bool {
+    fn may_roll_back(&self, node: usize, term: u64, last_index: u64) -> bool {
         let covers = |status: QuorumStatus| {
             let mut others =
                 status.members.iter().filter(|member| member.is_voter && member.id.0 as usize != node);
-            status.term >= term && others.all(|member| member.matched >= last) && status.commit_index >= last
+            status.term >= term
+                && others.all(|member| member.matched >= last_index)
+                && status.commit_index >= last_index
         };
         !is_voter(node) || self.intact_quorum().is_some_and(covers)
     }

@@ -120,7 +120,7 @@ impl World {
             bucket.borrow_mut().outage_until_us = self.now_us + (100_000 << self.random.below(6));
         }
         if self.bucket.is_some() && self.random.one_in(3) {
-            self.accident_under_load();
+            self.inject_fault_under_load();
         }
         let kind = self.random.below(27);
         if !self.profile.allows(kind) {

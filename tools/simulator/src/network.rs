@@ -34,7 +34,7 @@ struct BrokenConnection {
 }
 
 #[derive(Debug, Default)]
-struct Link {
+struct PeerConnection {
     connection: u64,
     is_up: bool,
     directions: [Direction; 2],
@@ -53,7 +53,7 @@ pub(crate) enum SendOutcome {
 
 #[derive(Debug, Default)]
 pub(crate) struct Network {
-    links: BTreeMap<(BrokerId, BrokerId), Link>,
+    links: BTreeMap<(BrokerId, BrokerId), PeerConnection>,
     /// The blocked directions, as sender and receiver.
     blocked: BTreeSet<(BrokerId, BrokerId)>,
     /// The maximum extra delay of most messages. One in eight may get up to eight times as much.

@@ -33,7 +33,8 @@ impl GroupModel {
         let mut result = Ok(());
         for id in partitions {
             if let Some(other) = self.owners.insert(*id, member) {
-                result = Err((*id, format!("members {other} and {member} own the partition at the same time")));
+                result =
+                    Err((*id, format!("members {other} and {member} own the partition at the same time")));
             }
         }
         result
@@ -69,6 +70,8 @@ impl GroupModel {
         if found == commits.acknowledged.unwrap_or(-1) {
             return Ok(());
         }
-        Err(format!("the partition's owner fetches the committed offset {found}, which contradicts {commits:?}"))
+        Err(format!(
+            "the partition's owner fetches the committed offset {found}, which contradicts {commits:?}"
+        ))
     }
 }

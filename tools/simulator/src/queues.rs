@@ -173,7 +173,8 @@ impl Oracle {
         let mut dead = BTreeSet::new();
         for batch in self.history(dead_letter_log).into_iter().flat_map(|history| &history.committed) {
             let batch = batch.view();
-            for record in RecordIter::new(&batch, &decompress(&batch, usize::MAX).expect("committed batches are valid"))
+            for record in
+                RecordIter::new(&batch, &decompress(&batch, usize::MAX).expect("committed batches are valid"))
             {
                 let origin = record
                     .expect("committed batches are valid")

@@ -71,7 +71,7 @@ impl World {
             self.lose_cluster();
             self.drive();
         } else if self.oracle.violation.is_none() && self.bucket.is_some() && self.random.one_in(2) {
-            self.accidents_at_rest();
+            self.inject_faults_when_idle();
         }
     }
 

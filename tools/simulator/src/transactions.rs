@@ -293,7 +293,7 @@ impl Transactions {
 
     /// Drops the open transactions whose records are all deleted, because a restore writes no markers for
     /// them.
-    pub(crate) fn forget_deleted(&mut self, id: TopicIdPartition, start: Offset) {
+    pub(crate) fn drop_deleted(&mut self, id: TopicIdPartition, start: Offset) {
         self.partitions.entry(id).or_default().open.retain(|_, open| open.end > start);
     }
 

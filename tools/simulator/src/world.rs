@@ -19,7 +19,7 @@ use super::random::Random;
 use super::settings::{self, Settings, Workload};
 use super::shard::{Conditions, Machine};
 use super::streams::PROCESSES;
-use super::tiering::{Predecessor, SimBucket, Snapshot, TieringProfile};
+use super::tiering::{ClusterCopy, Predecessor, SimBucket, TieringProfile};
 use super::trace::Trace;
 
 /// A scheduled event.
@@ -98,7 +98,7 @@ pub(crate) struct World {
     pub(super) events_done: u64,
     pub(super) bucket: Option<SimBucket>,
     pub(super) predecessor: Option<Box<Predecessor>>,
-    pub(super) snapshot: Option<Box<Snapshot>>,
+    pub(super) cluster_copy: Option<Box<ClusterCopy>>,
 }
 
 impl World {
@@ -116,8 +116,8 @@ impl World {
         settings: Settings,
         tiering: Option<(SimBucket, TieringProfile)>,
     ) -> Self {
-        let (bucket, variant) = tiering.unzip();
-        let workload = match variant {
+        let (bucket, tiering_profile) = tiering.unzip();
+        let workload = match tiering_profile {
             Some(TieringProfile { has_queue: true, .. }) => Workload::Queues,
             _ => settings.workload.unwrap_or(Workload::for_seed(seed)),
         };
@@ -146,7 +146,7 @@ impl World {
             now_us,
             bucket,
             predecessor: None,
-            snapshot: None,
+            cluster_copy: None,
             events: BTreeMap::new(),
             next_event: 0,
             nodes,
@@ -163,7 +163,7 @@ impl World {
             random,
             clock_random: Random::new(!seed),
         };
-        world.oracle.tiering = variant;
+        world.oracle.tiering = tiering_profile;
         world.add_clients(workload);
         for node in 0..world.nodes.len() {
             if profile.adds_nodes_late && node >= settings::CONTROLLERS as usize {
@@ -183,7 +183,7 @@ impl World {
         let profile = self.profile;
         let unclean = self.settings.allows_unclean_election;
         // The clients of a restored cluster use ids that do not occur in its logs.
-        let is_restored = self.oracle.tiering.is_some_and(|variant| variant.restores_to_ms.is_some());
+        let is_restored = self.oracle.tiering.is_some_and(|tiering| tiering.restores_to_ms.is_some());
         let first_id = if is_restored { 1_000 } else { 0 };
         self.clients.push(Client::Admin(Admin::new(
             unclean,
@@ -272,7 +272,7 @@ impl World {
         self.dispatch(event);
         self.check_bucket();
         self.advance_restore();
-        self.advance_snapshot();
+        self.advance_cluster_copy();
         self.check_candidates();
     }
 
@@ -557,7 +557,7 @@ impl World {
     }
 
     fn with_client<R>(&mut self, index: usize, f: impl FnOnce(&mut Client, &mut ClientEnv<'_>) -> R) -> R {
-        let (mut requests, mut late_requests) = (Vec::new(), Vec::new());
+        let (mut requests, mut delayed_requests) = (Vec::new(), Vec::new());
         let connection = |node: &Node| node.process.is_some().then_some(node.incarnation);
         let connections: Vec<Option<u64>> = self.nodes.iter().map(connection).collect();
         let mut env = ClientEnv {
@@ -566,7 +566,7 @@ impl World {
             oracle: &mut self.oracle,
             trace: &mut self.trace,
             requests: &mut requests,
-            delayed_requests: &mut late_requests,
+            delayed_requests: &mut delayed_requests,
             connections: &connections,
             brokers: self.settings.brokers,
             is_ending: self.is_ending,
@@ -587,7 +587,7 @@ impl World {
                 },
             );
         }
-        for (delay_us, to, correlation_id, request) in late_requests {
+        for (delay_us, to, correlation_id, request) in delayed_requests {
             let (from, incarnation) = (Address::Client(index), self.nodes[to.0 as usize].incarnation);
             let message = Message::Request(correlation_id, request);
             self.schedule(self.now_us + delay_us, Event::ToProcess { from, to, incarnation, message });

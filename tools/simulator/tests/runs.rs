@@ -99,7 +99,7 @@ fn tiered_runs_replay_and_end_in_a_restore() {
 /// Only about one run in 30 boots a cluster copy, so a change in event scheduling may require many more
 /// seeds.
 #[test]
-fn a_tiered_run_starts_a_snapshot_of_its_cluster() {
+fn a_tiered_run_boots_a_copy_of_its_cluster() {
     let workload = Some(Workload::Tiering);
     let tiered = |seed| run(seed, Settings { workload, steps: Settings::default().steps, ..settings(seed) });
     let report = (0..500).map(tiered).find(|report| report.counts.get("snapshots started") > Some(&0));

@@ -28,7 +28,7 @@ pub(crate) fn describe(Operator { admin, caller }: Operator<'_>) -> Response {
         "may_describe_cluster": caller.may_on_cluster(Operation::Describe),
         "may_describe_configs": caller.may_on_cluster(Operation::DescribeConfigs),
         "may_create_topics": caller.may_on_cluster(Operation::Create) || caller.policy.as_ref().is_some_and(|policy| {
-            policy.authority(&caller.session).allows_any(Operation::Create, coord::security::ResourceType::Topic)
+            policy.authorizer(&caller.session).allows_any(Operation::Create, coord::security::ResourceType::Topic)
         }),
         "is_read_only": admin.broker.config.console == Console::ReadOnly,
     }))

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use broker_oauth::bearer::ClaimRules;
 use coord::config::ConfigType;
-use coord::security::{Principal, Rules};
+use coord::security::{AuthorizerConfig, Principal};
 use kafka_tls::ciphers;
 use protocol::sasl::{bearer, plain, scram};
 use rustls::crypto::CryptoProvider;
@@ -130,13 +130,13 @@ impl Config {
     }
 
     /// The authorizer's rules; `None` if these settings do not enable it.
-    pub fn authorizer_rules(&self) -> Option<Rules> {
+    pub fn authorizer_rules(&self) -> Option<AuthorizerConfig> {
         let is_on = match self.authorizer_class_name {
             Authorizer::On => true,
             Authorizer::Off => false,
             Authorizer::Auto => self.authenticates_clients(),
         };
-        is_on.then(|| Rules {
+        is_on.then(|| AuthorizerConfig {
             super_users: self.super_users.0.clone(),
             allow_everyone_if_no_acl_found: self.allow_everyone_if_no_acl_found,
         })

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use broker_runtime::join_all;
 use broker_transport::cluster::Purpose;
-use coord::health::Exclusion;
+use coord::health::ExclusionReason;
 use coord::metadata::MetadataImage;
 use coord::types::BrokerId;
 
@@ -39,25 +39,29 @@ pub(super) async fn monitor<H: ControllerHost>(shard: Rc<H>) {
 }
 
 /// Returns the reason why this node is excluded from its cluster, or `None` if it is a working member.
-pub fn exclusion<H: ControllerHost>(shard: &Rc<H>) -> Option<Exclusion> {
+pub fn exclusion<H: ControllerHost>(shard: &Rc<H>) -> Option<ExclusionReason> {
     let (config, metadata, image) = (shard.controller_config(), shard.metadata(), shard.image());
     if config.is_standalone() {
         return None;
     }
     if metadata.quorum().is_some_and(|quorum| quorum.has_diverged()) {
-        return Some(Exclusion::Diverged);
+        return Some(ExclusionReason::Diverged);
     }
     if image.node(shard.broker_id()).is_some_and(|node| node.directory != metadata.directory_id.get()) {
-        return Some(Exclusion::DirectoryMismatch);
+        return Some(ExclusionReason::DirectoryMismatch);
     }
     if !config.is_broker {
         let has_leader = metadata.quorum().is_some_and(|quorum| quorum.leadership().leader.is_some());
-        return (!has_leader).then_some(Exclusion::Isolated);
+        return (!has_leader).then_some(ExclusionReason::Isolated);
     }
     let is_session_expired =
         shard.now_ms() - metadata.membership.last_contact_ms() >= millis(config.session_timeout);
     let is_isolated = shard.replicas().is_isolated_from(other_brokers(shard, &image));
-    is_session_expired.then_some(if is_isolated { Exclusion::Isolated } else { Exclusion::NoController })
+    is_session_expired.then_some(if is_isolated {
+        ExclusionReason::Isolated
+    } else {
+        ExclusionReason::NoController
+    })
 }
 
 async fn broadcast_unreachable<H: ControllerHost>(shard: &Rc<H>, unreachable: &BTreeSet<BrokerId>) {

@@ -13,7 +13,7 @@ use std::pin::pin;
 use std::rc::{Rc, Weak};
 
 use bytes::Bytes;
-use coord::health::Exclusion;
+use coord::health::ExclusionReason;
 use coord::metadata::decode_entry;
 use coord::quorum::{
     ConfirmedRead, LeaderChange, LogPosition, MemberChange, MemberStatus, Members, MessageError, Persist,
@@ -252,9 +252,9 @@ impl<H: ControllerHost> Quorum<H> {
     /// stops, because it must not lead partitions based on metadata that the cluster does not have.
     fn report_divergence(&self, leader: BrokerId, evidence: &str) {
         let shard = self.shard();
-        broker_log::error!(leader = leader.0, evidence, "{}", Exclusion::Diverged);
+        broker_log::error!(leader = leader.0, evidence, "{}", ExclusionReason::Diverged);
         if shard.controller_config().is_broker && shard.metadata().applied.stage() != Stage::Loading {
-            shard.fail(Exclusion::Diverged.to_string());
+            shard.fail(ExclusionReason::Diverged.to_string());
         }
     }
 

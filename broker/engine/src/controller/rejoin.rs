@@ -13,7 +13,7 @@ use broker_runtime::join_all;
 use broker_transport::cluster::{BACKOFF_MAX, HandshakeVerdict, LinkError};
 use coord::metadata::DecideContext;
 use coord::names::CLUSTER_METADATA_TOPIC;
-use coord::recovery::RECOVERED_ID;
+use coord::recovery::RECOVERED_ID_VERSION;
 use coord::types::BrokerId;
 use futures::future::{Either, select};
 use protocol::ErrorCode;
@@ -166,7 +166,8 @@ pub(super) fn is_continuation(known: Uuid, new: Uuid, has_earlier_epoch: bool) -
     let has_tokens = |id: Uuid| id.get_version() == Some(uuid::Version::Custom);
     let matches =
         [new.as_u128() >> 96, new.as_u128()].iter().any(|token| *token as u32 == known.as_u128() as u32);
-    let is_conclusive = has_tokens(known) || known.get_version() == Some(RECOVERED_ID) && has_earlier_epoch;
+    let is_conclusive =
+        has_tokens(known) || known.get_version() == Some(RECOVERED_ID_VERSION) && has_earlier_epoch;
     (has_tokens(new) && (matches || is_conclusive)).then_some(matches)
 }
 
@@ -308,7 +309,8 @@ mod tests {
         assert_eq!(is_continuation(known, incarnation((1, 2), 8), true), Some(true));
         assert_eq!(is_continuation(known, incarnation((1, 3), 8), true), Some(false));
         assert_eq!(is_continuation(uuid::Builder::from_random_bytes([9; 16]).into_uuid(), known, true), None);
-        let recovered = uuid::Builder::from_bytes(known.into_bytes()).with_version(RECOVERED_ID).into_uuid();
+        let recovered =
+            uuid::Builder::from_bytes(known.into_bytes()).with_version(RECOVERED_ID_VERSION).into_uuid();
         assert_eq!(is_continuation(recovered, incarnation((1, 3), 8), true), Some(false));
         assert_eq!(is_continuation(recovered, incarnation((3, 4), 8), false), None);
     }

@@ -104,7 +104,7 @@ fn is_active_in_term<H: ControllerHost>(shard: &Rc<H>, term: u64) -> bool {
 
 async fn watch_sessions<H: ControllerHost>(shard: Rc<H>, term: u64) {
     let session_ms = millis(shard.controller_config().session_timeout);
-    let mut elections = Elections::default();
+    let mut elections = ElectionScheduler::default();
     while is_active_in_term(&shard, term) {
         let sleep_start_ms = shard.now_ms();
         shard.sleep(SESSION_CHECK_INTERVAL).await;
@@ -136,7 +136,7 @@ async fn watch_sessions<H: ControllerHost>(shard: Rc<H>, term: u64) {
 /// Schedules the unclean elections that become possible when a partition loses its last in-sync replica, or a
 /// config changes.
 #[derive(Default)]
-struct Elections {
+struct ElectionScheduler {
     due_ms: MonotonicMs,
     /// The metadata log end offset and the default of `unclean.leader.election.enable` at the last check. The
     /// default is tracked separately, because it changes only when its record is applied, after the log has
@@ -144,7 +144,7 @@ struct Elections {
     checked: Option<(i64, bool)>,
 }
 
-impl Elections {
+impl ElectionScheduler {
     fn run_if_due<H: ControllerHost>(&mut self, shard: &H, controller: &Controller<H>) {
         let now_ms = shard.now_ms();
         if now_ms < self.due_ms {
@@ -153,7 +153,7 @@ impl Elections {
         let default = shard.with_topic_defaults(|defaults| replication_config(&BTreeMap::new(), defaults));
         let current = controller.inspect(|image, _| (image.next_offset(), default.allows_unclean_election));
         let is_changed = current != self.checked;
-        *self = Elections { due_ms: now_ms + ELECTION_INTERVAL_MS, checked: current };
+        *self = ElectionScheduler { due_ms: now_ms + ELECTION_INTERVAL_MS, checked: current };
         if is_changed {
             // If this is not committed, the next active controller repeats the elections.
             drop(controller.commit_with_view(|view| Ok(elect_missing_leaders(view))));

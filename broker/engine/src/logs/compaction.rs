@@ -44,7 +44,7 @@ pub async fn run<H: LogsHost + crate::remote::RemoteHost>(shard: Rc<H>) {
             let budgets = &shard.info().budgets;
             let _permit = {
                 // Another shard releases the permit, so the shard watchdog must cover a missed wakeup.
-                let _in_flight = shard.pulse().begin_work();
+                let _in_flight = shard.progress_signal().begin_work();
                 budgets.compaction_permits.acquire().await
             };
             // Tombstone retention depends on the wall clock, so skip compaction until a clock jump has been
@@ -135,7 +135,7 @@ impl<H: LogsHost> CleanerHost for ShardCleanerHost<H> {
         F: FnOnce() -> R + Send + 'static,
     {
         // The result comes from another thread, so the shard watchdog must cover a missed wakeup.
-        let _in_flight = self.shard.pulse().begin_work();
+        let _in_flight = self.shard.progress_signal().begin_work();
         self.shard.background().run(work).await
     }
 

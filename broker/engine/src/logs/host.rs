@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use broker_runtime::{Background, Pulse};
+use broker_runtime::{Background, ProgressSignal};
 use futures::future::LocalBoxFuture;
 use storage::disk::DirectDisk;
 
@@ -13,7 +13,7 @@ use crate::metadata::MetadataHost;
 /// A shard that maintains its logs.
 pub trait LogsHost: DataHost<Disk = DirectDisk> + MetadataHost {
     /// The signal that the shard watchdog monitors.
-    fn pulse(&self) -> &Arc<Pulse>;
+    fn progress_signal(&self) -> &Arc<ProgressSignal>;
 
     /// Idle-priority threads.
     fn background(&self) -> &Background;

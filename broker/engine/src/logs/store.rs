@@ -97,8 +97,8 @@ pub async fn maintain<H: LogsHost>(shard: Rc<H>) {
     let (mut was_full, mut reported_batches) = (false, 0);
     while !shard.is_closing() {
         runtime::sleep(TICK).await;
-        let (now_ms, trusted_ms) = (monotonic_ms(), shard.info().clock.tick());
-        if let Err(error) = shard.store().tick(now_ms, trusted_ms).await {
+        let (now_ms, validated_ms) = (monotonic_ms(), shard.info().clock.tick());
+        if let Err(error) = shard.store().tick(now_ms, validated_ms).await {
             broker_log::warn!(shard = shard.shard_id().0, %error, "periodic storage check failed");
         }
         count_strays(shard.store()).await;
@@ -117,7 +117,7 @@ pub async fn maintain<H: LogsHost>(shard: Rc<H>) {
         // On a full disk, local copies of tiered segments are deleted early.
         if now_ms >= next_retention_ms || is_full && shard.config().remote_url.is_some() {
             next_retention_ms = now_ms + interval_ms;
-            if let Err(error) = shard.store().enforce_retention(trusted_ms).await {
+            if let Err(error) = shard.store().enforce_retention(validated_ms).await {
                 broker_log::warn!(shard = shard.shard_id().0, %error, "cannot delete old segments");
             }
             replicas::on_log_starts_changed(&shard);

@@ -62,7 +62,7 @@ pub async fn quarantine_strays(
             || image.topic_by_id(topic_id).is_some()
                 && state_from_dir_name(image, name).is_some_and(&is_local)
     };
-    for path in storage::store::set_aside_strays(disk, data_dir, target, should_keep).await? {
+    for path in storage::store::move_unassigned_to_strays(disk, data_dir, target, should_keep).await? {
         broker_log::warn!(path = %path.display(), "set aside a partition that the metadata does not assign to this broker");
     }
     Ok(())
@@ -105,7 +105,7 @@ pub async fn start_store<H: MetadataHost>(
 async fn update_format<D: Disk>(store: &ShardStore<D>, image: &MetadataImage) -> Result<(), StorageError> {
     store.set_format_version(image.format_version()).await?;
     match image.topic(TRANSACTION_STATE_TOPIC) {
-        Some(_) => store.exclude_first_release().await,
+        Some(_) => store.write_downgrade_guard().await,
         None => Ok(()),
     }
 }
@@ -250,7 +250,7 @@ pub async fn before_replay<H: MetadataHost>(
     let specs = match record {
         MetadataRecord::Topic { topic_id, name, configs, partitions } => {
             if &**name == TRANSACTION_STATE_TOPIC {
-                host.store().exclude_first_release().await?;
+                host.store().write_downgrade_guard().await?;
             }
             let configs = configs.iter().cloned().collect();
             let topic = TopicSpec { id: *topic_id, name, configs: &configs };

@@ -184,14 +184,18 @@ fn update_partition<H: MetadataHost>(
         image.broker(id).map(|broker| (broker.broker_epoch, image.is_replica_available(partition_image, id)))
     });
     let is_adding_compacted = partition_image.adding_replicas.contains(&me)
-        && !state.is_eligible(me)
+        && !state.is_complete(me)
         && host.log_config(&topic.configs).cleanup_compact;
     let is_tiered_leader_leaving =
         topic.is_tiered() && partition_image.removing_replicas.contains(&partition_image.leader);
-    let successors =
+    let replacement_replicas =
         if is_tiered_leader_leaving { partition_image.adding_replicas.to_vec() } else { Vec::new() };
-    let state =
-        PartitionState { is_adding_compacted, successors, follows_gap: source == Source::Image, ..state };
+    let state = PartitionState {
+        is_adding_compacted,
+        replacement_replicas,
+        may_have_missed_states: source == Source::Image,
+        ..state
+    };
     replicas::on_state_changed(host, &id, state);
 }
 

@@ -7,7 +7,7 @@ use std::time::Instant;
 
 use broker_config::{ClientListener, Config};
 use broker_runtime::clock::DeletionClock;
-use broker_runtime::{EventLoopKind, Pulse};
+use broker_runtime::{EventLoopKind, ProgressSignal};
 use broker_transport::cluster::{ClusterInfo, Secret};
 use broker_transport::net::listener::ListenerId;
 use coord::security::UserLine;
@@ -87,7 +87,7 @@ pub struct BrokerInfo {
     /// When the process started.
     pub started: Instant,
     /// The signals that the shard watchdog monitors, by shard.
-    pub pulses: Vec<Arc<Pulse>>,
+    pub progress_signals: Vec<Arc<ProgressSignal>>,
 }
 
 impl BrokerInfo {

@@ -13,9 +13,9 @@ use storage::TopicIdPartition;
 use tokio::sync::oneshot;
 
 /// The epoch that opens a session.
-pub const OPEN: i32 = 0;
+pub const INITIAL_EPOCH: i32 = 0;
 /// The epoch that closes a session.
-pub const CLOSE: i32 = -1;
+pub const FINAL_EPOCH: i32 = -1;
 
 const SESSION_BYTES: usize = 512;
 const PARTITION_BYTES: usize = 40;
@@ -159,8 +159,10 @@ impl ShareSessions {
     ) -> Result<Session, ErrorCode> {
         let table = &mut *self.table();
         let entry = match (epoch, table.entries.get_mut(key)) {
-            (OPEN, _) => return Err(ErrorCode::INVALID_SHARE_SESSION_EPOCH),
-            (CLOSE, _) | (_, None) => return table.close(key).ok_or(ErrorCode::SHARE_SESSION_NOT_FOUND),
+            (INITIAL_EPOCH, _) => return Err(ErrorCode::INVALID_SHARE_SESSION_EPOCH),
+            (FINAL_EPOCH, _) | (_, None) => {
+                return table.close(key).ok_or(ErrorCode::SHARE_SESSION_NOT_FOUND);
+            }
             (_, Some(entry)) if entry.next_epoch == epoch => entry,
             _ => return Err(ErrorCode::INVALID_SHARE_SESSION_EPOCH),
         };
@@ -222,7 +224,10 @@ mod tests {
         assert_eq!(advance(i32::MAX, &ids[..5]), Ok(4));
         assert_eq!(advance(2, &[]), Err(ErrorCode::INVALID_SHARE_SESSION_EPOCH));
         assert_eq!(advance(1, &ids), Err(ErrorCode::SHARE_SESSION_LIMIT_REACHED));
-        assert_eq!([advance(CLOSE, &[]), advance(1, &[])], [Ok(4), Err(ErrorCode::SHARE_SESSION_NOT_FOUND)]);
+        assert_eq!(
+            [advance(FINAL_EPOCH, &[]), advance(1, &[])],
+            [Ok(4), Err(ErrorCode::SHARE_SESSION_NOT_FOUND)]
+        );
         assert_eq!(sessions.table().bytes, 0);
     }
 }

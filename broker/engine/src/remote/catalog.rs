@@ -24,7 +24,7 @@ fn catalog_partition_for(
     id: TopicIdPartition,
 ) -> Result<TopicIdPartition, ErrorCode> {
     let topic = host.remote().catalogs.topic().ok_or(ErrorCode::COORDINATOR_NOT_AVAILABLE)?;
-    let index = storage::remote::family_of(id.topic_id).wrapping_add(id.partition.0 as u64)
+    let index = storage::remote::clone_family_id(id.topic_id).wrapping_add(id.partition.0 as u64)
         % topic.partition_count as u64;
     Ok(TopicIdPartition::new(topic.id, PartitionId(index as i32)))
 }
@@ -36,7 +36,7 @@ pub(super) async fn send<H: RemoteHost>(
     id: TopicIdPartition,
     command: Command,
 ) -> CatalogReply {
-    let _permit = host.remote().commands.acquire().await;
+    let _permit = host.remote().command_permits.acquire().await;
     let node = leader_of(&**host, catalog_partition_for(&**host, id)?)
         .ok_or(ErrorCode::COORDINATOR_NOT_AVAILABLE)?;
     if node == host.broker_id() {

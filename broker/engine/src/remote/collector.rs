@@ -16,9 +16,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 use coord::planted::PlantedBug;
-use coord::remote::{Catalog, Command, Family, GarbageKey};
+use coord::remote::{Catalog, CloneFamily, Command, GarbageKey};
 use futures::{StreamExt, stream};
-use storage::remote::{Discarded, Manifest, MarkerKind, ObjectId, RemoteError, directory_of, family_of};
+use storage::remote::{
+    DiscardedGeneration, Manifest, MarkerKind, ObjectId, RemoteError, clone_family_id,
+    directory_for_generation,
+};
 use storage::{LeaderEpoch, MonotonicMs, TopicIdPartition};
 use uuid::Uuid;
 
@@ -81,8 +84,8 @@ impl JobState {
     }
 }
 
-/// The tiered topics by [clone family](family_of), each with its number of partitions.
-type TopicsByFamily = BTreeMap<u64, Vec<(Uuid, usize)>>;
+/// The tiered topics by [clone family](clone_family_id), each with its number of partitions.
+type TopicsByCloneFamily = BTreeMap<u64, Vec<(Uuid, usize)>>;
 
 pub(super) async fn run<H: RemoteHost>(host: Rc<H>) {
     let (remote, settings) = (host.remote(), &host.remote().settings);
@@ -117,7 +120,7 @@ pub(super) async fn run<H: RemoteHost>(host: Rc<H>) {
             state.due_ms <= now_ms && (state.marked.is_empty() || state.may_delete(listing))
         };
         let due: Vec<_> = jobs.iter_mut().filter(|(_, state)| is_due(state)).collect();
-        let topics = if due.is_empty() { TopicsByFamily::new() } else { tiered_topics(&*host) };
+        let topics = if due.is_empty() { TopicsByCloneFamily::new() } else { tiered_topics(&*host) };
         let done = stream::iter(due).for_each_concurrent(
             CONCURRENT_JOBS_MAX,
             async |(&(catalog_partition, job), state)| {
@@ -139,10 +142,10 @@ pub(super) async fn run<H: RemoteHost>(host: Rc<H>) {
     }
 }
 
-fn tiered_topics(host: &impl RemoteHost) -> TopicsByFamily {
-    let mut topics = TopicsByFamily::new();
+fn tiered_topics(host: &impl RemoteHost) -> TopicsByCloneFamily {
+    let mut topics = TopicsByCloneFamily::new();
     for topic in host.image().topics().filter(|topic| topic.is_tiered()) {
-        topics.entry(family_of(topic.id)).or_default().push((topic.id, topic.partitions.len()));
+        topics.entry(clone_family_id(topic.id)).or_default().push((topic.id, topic.partitions.len()));
     }
     topics
 }
@@ -177,8 +180,8 @@ fn is_unopened(manifest: &Manifest) -> bool {
 
 /// Returns the generations that this shard's catalogs have yet to delete. A restored cluster finds the
 /// remaining garbage by sweeping.
-pub(super) fn discarded_generations(host: &impl RemoteHost) -> Vec<Discarded> {
-    let (image, mut all) = (host.image(), Vec::new());
+pub(super) fn discarded_generations(host: &impl RemoteHost) -> Vec<DiscardedGeneration> {
+    let (image, mut discarded) = (host.image(), Vec::new());
     let is_discarded = |id: &TopicIdPartition, manifest: &Manifest| match image.topic_by_id(id.topic_id) {
         Some(topic) => manifest.tiering_epoch < coord::config::topic::tiering_epoch(&topic.configs),
         None => image.is_deleted(id.topic_id),
@@ -190,21 +193,24 @@ pub(super) fn discarded_generations(host: &impl RemoteHost) -> Vec<Discarded> {
             let unused = catalog.manifests().iter().filter(|(id, manifest)| is_discarded(id, manifest));
             for (id, generations) in removed.chain(unused.map(|(id, manifest)| (*id, manifest.generations())))
             {
-                all.extend(generations.into_iter().map(|generation| Discarded { id, generation }));
+                discarded
+                    .extend(generations.into_iter().map(|generation| DiscardedGeneration { id, generation }));
             }
         });
     }
-    all
+    discarded
 }
 
 /// Lists the points and the lease. Returns `None` unless the bucket confirms that this cluster is the current
 /// owner.
 async fn list<H: RemoteHost>(host: &Rc<H>, owner: Option<u64>) -> Option<Listing> {
     let backup = host.image().backup().filter(|backup| Some(backup.owner) == owner).cloned()?;
-    let archive = host.remote().archive(backup.id).ok()?;
-    let points = archive.points().await.ok()?;
+    let backup_store = host.remote().backup_store(backup.id).ok()?;
+    let points = backup_store.points().await.ok()?;
     let takeover = match points.has_predecessor(backup.owner) {
-        true => Some(archive.cluster(backup.owner).await.ok()?.is_some_and(|info| info.is_restored)),
+        true => {
+            Some(backup_store.cluster_info(backup.owner).await.ok()?.is_some_and(|info| info.is_restored))
+        }
         false => None,
     };
     let lease_epoch = *probe::check_current(host).await.ok()?.last()?;
@@ -226,7 +232,7 @@ async fn list<H: RemoteHost>(host: &Rc<H>, owner: Option<u64>) -> Option<Listing
 /// ones.
 async fn advance<H: RemoteHost>(
     host: &Rc<H>,
-    topics: &TopicsByFamily,
+    topics: &TopicsByCloneFamily,
     catalog_partition: i32,
     job: Job,
     state: &mut JobState,
@@ -250,7 +256,7 @@ async fn advance<H: RemoteHost>(
         commit(host, catalog_partition, move |_, token| Catalog::barrier(id, token)).await?;
     }
     let settings = &host.remote().settings;
-    let Some(snapshot) = FamilySnapshot::load(host, topics, catalog_partition, id).await? else {
+    let Some(snapshot) = CloneFamilySnapshot::load(host, topics, catalog_partition, id).await? else {
         state.due_ms = host.now_ms() + settings.delete_delay_ms;
         return Ok(());
     };
@@ -299,29 +305,31 @@ async fn commit<H: RemoteHost>(
 }
 
 /// The catalog's view of the objects of a partition and its clones.
-pub(super) struct FamilySnapshot {
+pub(super) struct CloneFamilySnapshot {
     pub id: TopicIdPartition,
-    pub family: Family,
+    pub family: CloneFamily,
     /// The chunks and pages that any manifest of the clone family lists.
     pub listed: BTreeSet<ObjectId>,
 }
 
-impl FamilySnapshot {
+impl CloneFamilySnapshot {
     /// Returns `None` while the objects needed by any topic of the clone family are unknown.
     async fn load<H: RemoteHost>(
         host: &Rc<H>,
-        topics: &TopicsByFamily,
+        topics: &TopicsByCloneFamily,
         catalog_partition: i32,
         id: TopicIdPartition,
-    ) -> Result<Option<FamilySnapshot>, TieringError> {
-        let mut family = operations::read(host, catalog_partition, |catalog: &Catalog| catalog.family(id))
-            .await
-            .map_err(TieringError::Catalog)?;
+    ) -> Result<Option<CloneFamilySnapshot>, TieringError> {
+        let mut family =
+            operations::read(host, catalog_partition, |catalog: &Catalog| catalog.clone_family(id))
+                .await
+                .map_err(TieringError::Catalog)?;
         let lacks_manifest = |&(topic_id, partitions): &(Uuid, usize)| {
             (id.partition.0 as usize) < partitions
                 && !family.manifests.contains_key(&TopicIdPartition { topic_id, ..id })
         };
-        if topics.get(&family_of(id.topic_id)).is_some_and(|members| members.iter().any(lacks_manifest)) {
+        if topics.get(&clone_family_id(id.topic_id)).is_some_and(|members| members.iter().any(lacks_manifest))
+        {
             return Ok(None);
         }
         if host.replicas().planted().has(PlantedBug::CloneReferenceIgnored) {
@@ -341,7 +349,7 @@ impl FamilySnapshot {
                 listed.extend(chunks.iter().chain([extent]).map(|chunk| chunk.object));
             }
         }
-        Ok(Some(FamilySnapshot { id, family, listed }))
+        Ok(Some(CloneFamilySnapshot { id, family, listed }))
     }
 
     fn members(&self) -> BTreeSet<Uuid> {
@@ -365,7 +373,8 @@ impl FamilySnapshot {
             })
         };
         for generation in garbage.generations.iter().filter(|generation| !is_in_use(generation)) {
-            let (bucket, directory) = (host.remote().bucket()?, directory_of(self.id, *generation));
+            let (bucket, directory) =
+                (host.remote().bucket()?, directory_for_generation(self.id, *generation));
             let files = [bucket.list(&directory).await?, bucket.list_unfinished(&directory).await?].concat();
             objects.extend(files.iter().filter_map(|file| ObjectId::parse(*generation, file)));
         }

@@ -3,10 +3,10 @@
 
 use std::rc::Rc;
 
-use storage::cleaner::{Compactor, Rewrite, due_for_compaction};
+use storage::cleaner::{Compactor, RewriteState, due_for_compaction};
 use storage::partition::cleanup::cleaner::{CleanerConfig, CleanerHost};
 use storage::remote::{ChunkBuilder, Extent};
-use storage::{Offset, ProvenWallClockMs};
+use storage::{Offset, ValidatedWallClockMs};
 
 use super::object_writer::ObjectWriter;
 use super::state::{TieringError, acquire_quota, new_nonce, partition_name};
@@ -24,7 +24,7 @@ pub async fn compact_next<H: RemoteHost>(
     host: &Rc<H>,
     cleaner: &impl CleanerHost,
     config: &CleanerConfig,
-    now_ms: ProvenWallClockMs,
+    now_ms: ValidatedWallClockMs,
 ) -> bool {
     let (remote, settings) = (host.remote(), &host.remote().settings);
     let may_be_due = |writer: &&Rc<ManifestWriter<H::Disk>>| {
@@ -117,9 +117,9 @@ async fn rewrite<H: RemoteHost>(
     host: &H,
     writer: &ManifestWriter<H::Disk>,
     compactor: &Compactor<'_, impl CleanerHost>,
-    mut state: Rewrite,
+    mut state: RewriteState,
     run: &[Extent],
-) -> Result<(Rewrite, Option<Extent>), TieringError> {
+) -> Result<(RewriteState, Option<Extent>), TieringError> {
     let (settings, object) = (&host.remote().settings, writer.current().await?.object(new_nonce(host)));
     let mut chunk =
         ChunkBuilder::new(object, run[0].start, settings.block_bytes as u32, run[run.len() - 1].created_ms);

@@ -43,13 +43,13 @@ pub(super) async fn upload_intact_part(
 
 /// Returns the manifest entry for a discovered chunk: the chunk itself if it needs no truncation, otherwise a
 /// copy of its batches below `end`, or a placeholder if any of them is damaged. `None` if no batch remains.
-pub(super) async fn clip(
+pub(super) async fn truncate_chunk(
     host: &impl RemoteHost,
     (id, manifest): (TopicIdPartition, &Manifest),
     found: &FoundChunk,
     end: Offset,
 ) -> Result<Option<Extent>, TieringError> {
-    if !found.is_clipped && found.extent.end <= end {
+    if !found.needs_truncation && found.extent.end <= end {
         return Ok(Some(found.extent));
     }
     let (copy, damage) = upload_intact_part(host, (id, manifest), &found.extent, end).await?;

@@ -8,9 +8,9 @@ use std::rc::Rc;
 
 use coord::planted::PlantedBug;
 use storage::remote::{Extent, Manifest, MarkerKind};
-use storage::{Offset, PartitionLog, ProvenWallClockMs, TopicIdPartition};
+use storage::{Offset, PartitionLog, TopicIdPartition, ValidatedWallClockMs};
 
-use super::state::{TieringError, partition_name, proven_now_ms};
+use super::state::{TieringError, partition_name, validated_now_ms};
 use super::writer::ManifestWriter;
 use super::{RemoteHost, follower, probe, scrub};
 use crate::replication::replicas;
@@ -25,7 +25,7 @@ pub(super) async fn evict<H: RemoteHost>(host: &Rc<H>, log: &PartitionLog<H::Dis
     while let Some(offsets) = log.due_eviction().filter(|_| !host.is_closing()) {
         let evicted = async {
             let end = verify_local(host, log, offsets).await?;
-            let now_ms = ProvenWallClockMs(proven_now_ms(&**host));
+            let now_ms = ValidatedWallClockMs(validated_now_ms(&**host));
             host.store().evict(log, end, now_ms).await.map_err(storage::ReadError::from)?;
             replicas::on_log_start_changed(host, &log.id());
             Ok(())
@@ -65,15 +65,17 @@ pub(super) async fn evict_damaged<H: RemoteHost>(
 
 /// Returns whether chunk verification is due for a reassignment that removes this leader. The new replicas
 /// did not copy the uploaded records, so the chunks become their only copy.
-pub(super) fn is_handover_due<H: RemoteHost>(host: &H, writer: &ManifestWriter<H::Disk>) -> bool {
+pub(super) fn is_reassignment_check_due<H: RemoteHost>(host: &H, writer: &ManifestWriter<H::Disk>) -> bool {
     replicas::awaits_verification(host, &writer.log.id())
         && host.now_ms() >= writer.next_verification_ms.get()
 }
 
 /// Verifies the chunks that overlap the leader's local log, which allows a pending reassignment to complete.
-pub(super) async fn verify_for_handover<H: RemoteHost>(host: &Rc<H>, writer: &ManifestWriter<H::Disk>) {
+pub(super) async fn verify_for_reassignment<H: RemoteHost>(host: &Rc<H>, writer: &ManifestWriter<H::Disk>) {
     let log = &writer.log;
-    let Some(manifest) = log.manifest().filter(|_| is_handover_due(&**host, writer)) else { return };
+    let Some(manifest) = log.manifest().filter(|_| is_reassignment_check_due(&**host, writer)) else {
+        return;
+    };
     let offsets = log.local_start_offset().max(manifest.log_start)..manifest.end;
     let verified = async {
         if !offsets.is_empty() {
@@ -132,7 +134,8 @@ pub(super) async fn verify_range<H: RemoteHost>(
         return Ok(end);
     }
     probe::check_shared(&**host, &[]).map_err(|_| TieringError::Outdated)?;
-    let (_transfer, start) = (host.remote().transfers.acquire().await, offsets.start.max(manifest.log_start));
+    let (_transfer, start) =
+        (host.remote().transfer_permits.acquire().await, offsets.start.max(manifest.log_start));
     let overlaps = |extent: &&Extent| extent.end > start && extent.start < offsets.end;
     let writer = ManifestWriter::for_log(&**host, log);
     let markers = match writer {

@@ -16,7 +16,7 @@ use crate::replication::release;
 const LOGGER: &str = "broker::remote";
 
 /// How long a follower caches a manifest. Until it expires, the follower may serve deleted records.
-const MANIFEST_TICKS: i64 = 10;
+const MANIFEST_TTL_TICKS: i64 = 10;
 
 /// The tiering state of a shard's follower replicas.
 #[derive(Default)]
@@ -35,7 +35,7 @@ impl Followers {
         logs: impl Iterator<Item = &'a PartitionLog<H::Disk>>,
     ) {
         let (now_ms, tick_ms) = (host.now_ms(), host.remote().settings.tick_ms);
-        self.requested_ms.retain(|_, requested_ms| now_ms - *requested_ms < MANIFEST_TICKS * tick_ms);
+        self.requested_ms.retain(|_, requested_ms| now_ms - *requested_ms < MANIFEST_TTL_TICKS * tick_ms);
         self.resume_at_ms.borrow_mut().retain(|_, resume_at_ms| now_ms < *resume_at_ms);
         for log in logs {
             self.refresh_manifest(host, log);

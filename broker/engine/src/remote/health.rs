@@ -14,7 +14,7 @@ use crate::replication::Host;
 /// How long a failure keeps the broker unhealthy. Longer than the retry interval of any failed operation.
 const FAILURE_TICKS: i64 = 60;
 /// The number of intervals without a complete restore point that makes the broker unhealthy.
-const MISSED_POINTS: i64 = 5;
+const MISSED_POINTS_MAX: i64 = 5;
 /// The maximum interval between two listings of the restore points.
 const LISTING_TICKS: i64 = 60;
 /// The listing interval while a point is overdue.
@@ -27,11 +27,11 @@ pub(super) struct Health {
     /// Shard 0 only: the timestamp of the newest complete restore point, and when it was first observed.
     pub newest_point: Cell<Option<(Option<i64>, MonotonicMs)>>,
     /// Shard 0 only: the reason why there is no recent restore point.
-    backup_problem: RefCell<Option<String>>,
+    backup_error: RefCell<Option<String>>,
 }
 
 /// Returns the current tiered storage error of this shard, if any.
-pub fn problem(host: &impl RemoteHost) -> Option<String> {
+pub fn tiering_error(host: &impl RemoteHost) -> Option<String> {
     let image = host.image();
     if image.restoring().is_some() {
         return Some("the cluster is being restored".to_owned());
@@ -41,12 +41,12 @@ pub fn problem(host: &impl RemoteHost) -> Option<String> {
     {
         return Some(format!("topic {} is tiered, but remote_url is not set", topic.name));
     }
-    host.remote().failure(host.now_ms())
+    host.remote().current_error(host.now_ms())
 }
 
 impl<H: Host> RemoteState<H> {
-    /// The checks of [`problem`] that need no metadata.
-    pub(super) fn failure(&self, now_ms: MonotonicMs) -> Option<String> {
+    /// The checks of [`tiering_error`] that need no metadata.
+    pub(super) fn current_error(&self, now_ms: MonotonicMs) -> Option<String> {
         if let Some(Err(error)) = &*self.probe_result.borrow() {
             return Some(error.to_string());
         }
@@ -63,7 +63,7 @@ impl<H: Host> RemoteState<H> {
         });
         let is_recent = |at_ms| now_ms - at_ms < FAILURE_TICKS * self.settings.tick_ms;
         let last = self.health.last_failure.borrow().clone().filter(|(at_ms, _)| is_recent(*at_ms));
-        damage.or(last.map(|(_, text)| text)).or(self.health.backup_problem.borrow().clone())
+        damage.or(last.map(|(_, text)| text)).or(self.health.backup_error.borrow().clone())
     }
 }
 
@@ -75,9 +75,9 @@ pub(super) async fn watch_points<H: RemoteHost>(host: Rc<H>) {
         let mut ticks = OVERDUE_LISTING_TICKS;
         if settings.tiers_all_topics && host.image().format_version() < FormatVersion::V2 {
             let text = "remote_tier_all_topics has no effect until 'brokerctl cluster finalize' has run";
-            remote.health.backup_problem.replace(Some(text.to_owned()));
+            remote.health.backup_error.replace(Some(text.to_owned()));
         } else if settings.point_interval_ms == 0 || !expects_points(&host.image()) {
-            remote.health.backup_problem.take();
+            remote.health.backup_error.take();
         } else if refresh_newest_point(&*host).await {
             ticks = (settings.point_interval_ms / settings.tick_ms / 2).clamp(1, LISTING_TICKS);
         }
@@ -95,7 +95,7 @@ async fn refresh_newest_point(host: &impl RemoteHost) -> bool {
     let known_ms = health.newest_point.get().and_then(|(time_ms, _)| time_ms);
     let newest_ms = match host.image().backup().cloned() {
         Some(backup) => {
-            let listed = async { host.remote().archive(backup.id)?.points().await }.await;
+            let listed = async { host.remote().backup_store(backup.id)?.points().await }.await;
             listed.map_or(known_ms, |points| {
                 points.for_owner(backup.owner).at(i64::MAX, false).map(|id| id.time_ms)
             })
@@ -108,9 +108,9 @@ async fn refresh_newest_point(host: &impl RemoteHost) -> bool {
     // A restart must not make an old point look new.
     let age_ms =
         newest_ms.map(|time_ms| host.wall_clock_ms().0.saturating_sub(time_ms).max(now_ms - since_ms));
-    let is_recent = age_ms.is_some_and(|age_ms| age_ms / MISSED_POINTS <= settings.point_interval_ms);
+    let is_recent = age_ms.is_some_and(|age_ms| age_ms / MISSED_POINTS_MAX <= settings.point_interval_ms);
     let is_overdue = !is_recent && now_ms - since_ms >= FAILURE_TICKS * settings.tick_ms;
-    health.backup_problem.replace(is_overdue.then(|| {
+    health.backup_error.replace(is_overdue.then(|| {
         let age = age_ms.map(|age_ms| format!(" for {} s", age_ms / 1_000)).unwrap_or_default();
         format!("no complete restore point{age}; see the active controller's log")
     }));

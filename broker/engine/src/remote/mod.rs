@@ -46,7 +46,7 @@ mod upload;
 mod writer;
 
 pub use compaction::compact_next;
-pub use health::problem;
+pub use health::tiering_error;
 pub use host::RemoteHost;
 pub use scrub::{missing_offsets, verify_from};
 pub use state::{RemoteSettings, RemoteState};

@@ -2,7 +2,7 @@
 
 use broker_runtime::budget::{Budget, Permit, charged};
 use bytes::Bytes;
-use storage::remote::{Pending, RemoteError, Upload};
+use storage::remote::{BucketFuture, RemoteError, Upload};
 
 use super::RemoteHost;
 
@@ -23,7 +23,7 @@ pub(super) struct ObjectWriter<'a, H> {
     part: Option<(Vec<u8>, Permit)>,
     /// The multipart upload, started once the object exceeds one part.
     upload: Option<Box<dyn Upload>>,
-    pending_parts: Vec<Pending<()>>,
+    pending_parts: Vec<BucketFuture<()>>,
 }
 
 impl<'a, H: RemoteHost> ObjectWriter<'a, H> {

@@ -61,7 +61,7 @@ pub(super) async fn shorten<H: RemoteHost>(
     if manifest.extents.len() - pages < 2 * count {
         return Ok(());
     }
-    let _transfer = host.remote().transfers.acquire().await;
+    let _transfer = host.remote().transfer_permits.acquire().await;
     let old = &manifest.extents[pages.saturating_sub(1)..pages + count];
     let new = write(&**host, id, &manifest, &chunks(&**host, id, old).await?).await?;
     let garbage = old.iter().filter(|extent| extent.is_page).map(|page| page.object).collect();

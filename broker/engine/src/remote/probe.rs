@@ -1,5 +1,6 @@
-//! Checks that the bucket works, that the cluster is its [current owner](storage::remote::Archive::leases),
-//! and that the nodes share it: each writes `nodes/<cluster id>/<node id>`.
+//! Checks that the bucket works, that the cluster is its [current
+//! owner](storage::remote::BackupStore::leases), and that the nodes share it: each writes
+//! `nodes/<cluster id>/<node id>`.
 
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -45,20 +46,21 @@ async fn probe<H: RemoteHost>(
     host: &Rc<H>,
     tests_permissions: bool,
 ) -> Result<BTreeSet<BrokerId>, RemoteError> {
-    let (bucket, me, content) = (host.remote().bucket()?, host.broker_id(), Bytes::from_static(b"1\n"));
+    let (bucket, broker_id, content) =
+        (host.remote().bucket()?, host.broker_id(), Bytes::from_static(b"1\n"));
     let directory = format!("nodes/{}", protocol::uuid_text(host.image().cluster_id()));
     // List first, because some stores create a misspelled bucket on the first write.
     let mut brokers: BTreeSet<_> =
         bucket.list(&directory).await?.iter().filter_map(|name| name.parse().ok().map(BrokerId)).collect();
     check_current(host).await?;
     if tests_permissions {
-        let name = format!("{directory}/probe-{me}-{}", host.shard_id());
+        let name = format!("{directory}/probe-{broker_id}-{}", host.shard_id());
         bucket.put(&name, content.clone()).await?;
         bucket.read(&name, 0, vec![content.len()]).await?;
         bucket.delete(&[name]).await?;
     }
-    if brokers.insert(me) {
-        bucket.put(&format!("{directory}/{me}"), content).await?;
+    if brokers.insert(broker_id) {
+        bucket.put(&format!("{directory}/{broker_id}"), content).await?;
     }
     Ok(brokers)
 }
@@ -72,9 +74,9 @@ pub(super) fn check_shared(host: &impl RemoteHost, brokers: &[BrokerId]) -> Resu
     Err(TieringError::NotShared(*absent))
 }
 
-/// See [`Archive::check_owner`](storage::remote::Archive::check_owner).
+/// See [`BackupStore::check_owner`](storage::remote::BackupStore::check_owner).
 pub(super) async fn check_owner(host: &impl RemoteHost, backup: &Backup) -> Result<(), RemoteError> {
-    match host.remote().archive(backup.id)?.check_owner(backup.owner).await {
+    match host.remote().backup_store(backup.id)?.check_owner(backup.owner).await {
         Err(RemoteError::Superseded(_)) if host.replicas().planted().has(PlantedBug::OldOwnerDeletes) => {
             Ok(())
         }
@@ -95,8 +97,8 @@ pub(super) async fn check_bucket_identity(host: &impl RemoteHost) -> Result<(), 
 /// metadata lacks, which means that its disks are an outdated copy. Returns the lease epochs.
 pub(super) async fn check_current<H: RemoteHost>(host: &Rc<H>) -> Result<Vec<u64>, RemoteError> {
     let Some(backup) = host.image().backup().cloned() else { return Ok(Vec::new()) };
-    let archive = host.remote().archive(backup.id)?;
-    let mut leases = archive.leases(backup.owner).await?;
+    let backup_store = host.remote().backup_store(backup.id)?;
+    let mut leases = backup_store.leases(backup.owner).await?;
     if host.replicas().planted().has(PlantedBug::SnapshotDeletes) {
         leases.retain(|epoch| *epoch <= backup.lease_epoch);
         leases.push(backup.lease_epoch);
@@ -111,7 +113,7 @@ pub(super) async fn check_current<H: RemoteHost>(host: &Rc<H>) -> Result<Vec<u64
         let shard = Rc::clone(host);
         let synced =
             detached(&**host, Box::pin(async move { sync_metadata(&shard, SYNC_TIMEOUT).await.ok() })).await;
-        if let Some(name) = unknown_lease().map(|epoch| archive.lease_name(backup.owner, epoch)) {
+        if let Some(name) = unknown_lease().map(|epoch| backup_store.lease_name(backup.owner, epoch)) {
             let cause = "this broker does not know it, and the controller does not respond".to_owned();
             return Err(match synced {
                 Some(()) => RemoteError::Outdated(name),

@@ -8,12 +8,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use storage::TopicIdPartition;
-use storage::remote::{Marker, MarkerKind, ObjectId, RemoteError, backups, directory_of, family_of};
+use storage::remote::{
+    Marker, MarkerKind, ObjectId, RemoteError, backups, clone_family_id, directory_for_generation,
+};
 
 use super::RemoteHost;
 use super::backup::BackupError;
-use super::collector::{FamilySnapshot, delete_uncounted};
-use super::state::{TieringError, proven_now_ms};
+use super::collector::{CloneFamilySnapshot, delete_uncounted};
+use super::state::{TieringError, validated_now_ms};
 
 const LOGGER: &str = "broker::remote";
 /// The maximum number of directories in one log line.
@@ -35,9 +37,9 @@ pub struct QuarantineEntry {
 /// Quarantines the partition's unlisted objects. Returns the objects that may be deleted.
 pub(super) async fn sweep(
     host: &impl RemoteHost,
-    snapshot: &FamilySnapshot,
+    snapshot: &CloneFamilySnapshot,
 ) -> Result<BTreeSet<ObjectId>, TieringError> {
-    let (FamilySnapshot { id, family, listed }, remote) = (snapshot, host.remote());
+    let (CloneFamilySnapshot { id, family, listed }, remote) = (snapshot, host.remote());
     let (manifest, objects) = (family.manifests.get(id).ok_or(TieringError::Outdated)?, remote.objects(*id)?);
     // Each generation is swept for one manifest: the manifest that created it, or else the first that
     // inherited it.
@@ -68,7 +70,7 @@ pub(super) async fn sweep(
     // An unfinished upload is never a valid copy, so it needs no quarantine.
     let mut deletable = BTreeSet::new();
     for generation in &generations {
-        let files = objects.bucket.list_unfinished(&directory_of(*id, *generation)).await?;
+        let files = objects.bucket.list_unfinished(&directory_for_generation(*id, *generation)).await?;
         let unfinished = files.iter().filter_map(|file| ObjectId::parse(*generation, file));
         deletable.extend(unfinished.filter(|object| is_unlisted(object) && !stored.contains_key(object)));
     }
@@ -79,10 +81,12 @@ pub(super) async fn sweep(
             || family.garbage.values().any(|garbage| garbage.generations.contains(generation))
     };
     for generation in objects.generations().await?.into_iter().filter(|generation| !is_known(generation)) {
-        unknown.extend((!objects.list(&[generation]).await?.is_empty()).then(|| ObjectId::whole(generation)));
+        unknown.extend(
+            (!objects.list(&[generation]).await?.is_empty()).then(|| ObjectId::whole_generation(generation)),
+        );
     }
     let since_ms = update_markers(host, *id, unknown).await?;
-    let expired_before_ms = proven_now_ms(host).saturating_sub(remote.settings.quarantine_ms);
+    let expired_before_ms = validated_now_ms(host).saturating_sub(remote.settings.quarantine_ms);
     unlisted.retain(|object, _| since_ms[object] <= expired_before_ms);
     if !unlisted.is_empty()
         && objects.inventory(manifest).await?.damage.is_empty()
@@ -117,7 +121,8 @@ async fn update_markers(
     }
     let new: Vec<_> = objects.into_iter().filter(|object| !since_ms.contains_key(object)).collect();
     for object in &new {
-        let marker = Marker { id, object: *object, time_ms: host.wall_clock_ms().0.max(proven_now_ms(host)) };
+        let marker =
+            Marker { id, object: *object, time_ms: host.wall_clock_ms().0.max(validated_now_ms(host)) };
         MarkerKind::Quarantine.put(bucket, &marker).await?;
         since_ms.insert(*object, marker.time_ms);
     }
@@ -143,8 +148,12 @@ pub async fn list(host: &impl RemoteHost) -> Result<Vec<QuarantineEntry>, Backup
     let (bucket, mut entries) = (host.remote().bucket()?, BTreeMap::new());
     for Marker { id, object, time_ms } in MarkerKind::Quarantine.list(bucket, None).await? {
         let Some(topic) = host.image().topic_by_id(id.topic_id).cloned() else { continue };
-        let is_directory = object == ObjectId::whole(object.generation);
-        let name = if is_directory { directory_of(id, object.generation) + "/" } else { object.name(id) };
+        let is_directory = object == ObjectId::whole_generation(object.generation);
+        let name = if is_directory {
+            directory_for_generation(id, object.generation) + "/"
+        } else {
+            object.name(id)
+        };
         let deleted_after_ms =
             (!is_directory).then(|| time_ms.saturating_add(host.remote().settings.quarantine_ms));
         let partition = Some(format!("{}-{}", topic.name, id.partition));
@@ -173,7 +182,7 @@ async fn unknown_topics(host: &impl RemoteHost, limit: usize) -> Result<Vec<Stri
     let (stored, mut unknown) = (bucket.list_directories("chunks").await?, Vec::new());
     let image = host.image();
     let known: BTreeSet<_> =
-        image.topics().map(|topic| topic.id).chain(image.deleted_topics()).map(family_of).collect();
+        image.topics().map(|topic| topic.id).chain(image.deleted_topics()).map(clone_family_id).collect();
     drop(image);
     for name in stored
         .iter()

@@ -52,7 +52,7 @@ async fn release_all<H: RemoteHost>(
             drop(image);
             match is_deleted {
                 true => delete(&**host, &replica).await?,
-                false => host.store().set_aside_reassigned(&replica, None).await?,
+                false => host.store().move_reassigned_to_strays(&replica, None).await?,
             }
             continue;
         };
@@ -65,7 +65,7 @@ async fn release_all<H: RemoteHost>(
             Ok(()) => delete(&**host, &replica).await?,
             Err(TieringError::LastCopy(cause)) => {
                 broker_log::error!(partition, %cause, "a reassigned replica may have the last copy of a chunk");
-                host.store().set_aside_reassigned(&replica, Some(&name)).await?;
+                host.store().move_reassigned_to_strays(&replica, Some(&name)).await?;
             }
             Err(error) => {
                 backoff_ms = backoff_ms.max(Some(eviction::report_failure(&**host, id, &partition, &error)));
@@ -134,7 +134,7 @@ async fn verify_chunk(
 ) -> Result<(), TieringError> {
     let remote = host.remote();
     acquire_quota(host, &remote.settings.fetch_quota, chunk.bytes as usize).await;
-    let _transfer = remote.transfers.acquire().await;
+    let _transfer = remote.transfer_permits.acquire().await;
     match host.is_closing() {
         true => Err(TieringError::Outdated),
         false => eviction::verify_chunk(host, id, chunk, start, true).await,

@@ -12,8 +12,8 @@ use std::rc::Rc;
 use coord::planted::PlantedBug;
 use coord::remote::Command;
 use storage::remote::{
-    Extent, FoundChunk, IdentifiedChunks, Manifest, Point, PointId, RemoteError, SavedLog, SavedLogs, cover,
-    family_of,
+    Extent, FoundChunk, IdentifiedChunks, Manifest, RemoteError, RestorePoint, RestorePointId, SavedLog,
+    SavedLogs, clone_family_id, cover_range,
 };
 use storage::{LeaderEpoch, MonotonicMs, Offset, TopicIdPartition};
 
@@ -32,7 +32,7 @@ const CACHE_TICKS: i64 = 60;
 /// The shard's logs in the newest restore point.
 struct LoadedPoint {
     backup: u64,
-    point: Point,
+    point: RestorePoint,
     saved: SavedLogs,
 }
 
@@ -55,7 +55,7 @@ pub(super) struct PointCache {
 pub(super) fn tick(host: &impl RemoteHost) {
     let (remote, now_ms) = (host.remote(), host.now_ms());
     remote
-        .recovery
+        .point_cache
         .cached
         .borrow_mut()
         .take_if(|cached| now_ms - cached.listed_ms > CACHE_TICKS * remote.settings.tick_ms);
@@ -65,7 +65,7 @@ async fn newest_point(
     host: &impl RemoteHost,
     id: TopicIdPartition,
 ) -> Result<Option<Rc<LoadedPoint>>, RemoteError> {
-    let (remote, state) = (host.remote(), &host.remote().recovery);
+    let (remote, state) = (host.remote(), &host.remote().point_cache);
     let _guard = state.load_lock.lock().await;
     let previous = state.cached.take().filter(|cached| cached.partition_ids.contains(&id));
     let is_fresh =
@@ -81,8 +81,8 @@ async fn load(host: &impl RemoteHost, previous: Option<CacheEntry>) -> Result<Ca
     probe::check_bucket_identity(host).await?;
     let partition_ids = BTreeSet::from_iter(host.store().partitions());
     if let Some(backup) = host.image().backup().cloned() {
-        let archive = host.remote().archive(backup.id)?;
-        for id in archive.points().await?.for_owner(backup.owner).kept.into_iter().rev() {
+        let backup_store = host.remote().backup_store(backup.id)?;
+        for id in backup_store.points().await?.for_owner(backup.owner).kept.into_iter().rev() {
             if previous
                 .as_ref()
                 .and_then(|previous| previous.newest.as_ref())
@@ -93,11 +93,11 @@ async fn load(host: &impl RemoteHost, previous: Option<CacheEntry>) -> Result<Ca
                     ..previous.expect("the cache entry was checked above")
                 });
             }
-            let point = match archive.point(id).await {
+            let point = match backup_store.point(id).await {
                 Err(error) if error.is_damage() => continue,
                 point => point?,
             };
-            let saved = archive.logs(&point, |id| partition_ids.contains(id)).await?;
+            let saved = backup_store.logs(&point, |id| partition_ids.contains(id)).await?;
             let newest = Some(Rc::new(LoadedPoint { backup: backup.id, point, saved }));
             return Ok(CacheEntry { listed_ms: host.now_ms(), partition_ids, newest });
         }
@@ -118,7 +118,7 @@ pub(super) async fn check_catalog<H: RemoteHost>(
         existing.filter(|existing| existing.tiering_epoch >= tiering_epoch || is_unopened(existing));
     let last_unclean_epoch =
         host.partition_state(&log.id()).ok_or(TieringError::Outdated)?.last_unclean_epoch;
-    let is_suspect = writer.has_lost_end()
+    let is_suspect = writer.has_lost_tail()
         || match &existing {
             None => {
                 log.local_start_offset() > Offset::ZERO || log.is_unverified() || log.manifest().is_some()
@@ -135,7 +135,7 @@ pub(super) async fn check_catalog<H: RemoteHost>(
     if !is_suspect {
         return Ok(empty);
     }
-    let _permit = host.remote().recoveries.acquire().await;
+    let _permit = host.remote().recovery_permits.acquire().await;
     let Some(existing) = existing else {
         return ManifestRebuilder::new(host, writer, empty).run(false).await;
     };
@@ -143,8 +143,9 @@ pub(super) async fn check_catalog<H: RemoteHost>(
         return Err(TieringError::Outdated);
     }
     // Keep the old leader epoch, so that the next attempt starts over if this one fails.
-    let stored =
-        writer.fence_others(host, Manifest { leader_epoch: existing.leader_epoch, ..empty.clone() }).await?;
+    let stored = writer
+        .fence_earlier_writers(host, Manifest { leader_epoch: existing.leader_epoch, ..empty.clone() })
+        .await?;
     let rebuilt = ManifestRebuilder::new(host, writer, stored.clone()).run(true).await?;
     if rebuilt != stored {
         writer
@@ -161,13 +162,13 @@ struct ManifestRebuilder<'a, H: RemoteHost> {
     /// The generation to search for chunks beyond the manifest's end.
     generation: u64,
     /// Whether the bucket may have records beyond the end of the log.
-    may_lack_end: bool,
+    may_have_lost_tail: bool,
 }
 
 impl<'a, H: RemoteHost> ManifestRebuilder<'a, H> {
     fn new(host: &'a Rc<H>, writer: &'a ManifestWriter<H::Disk>, manifest: Manifest) -> Self {
-        let may_lack_end = writer.log.is_unverified() || writer.has_lost_end();
-        ManifestRebuilder { host, writer, generation: manifest.generation, manifest, may_lack_end }
+        let may_have_lost_tail = writer.log.is_unverified() || writer.has_lost_tail();
+        ManifestRebuilder { host, writer, generation: manifest.generation, manifest, may_have_lost_tail }
     }
 
     async fn run(mut self, is_stored: bool) -> Result<Manifest, TieringError> {
@@ -197,7 +198,7 @@ impl<'a, H: RemoteHost> ManifestRebuilder<'a, H> {
             has_unverified_objects =
                 found.has_unreadable || !unlisted.keys().all(|object| is_own_object(&**self.host, object));
             found.chunks.retain(|chunk| is_own_object(&**self.host, &chunk.extent.object));
-            self.continuation(found.chunks)
+            self.chunks_after_end(found.chunks)
         } else {
             self.discover_chunks().await?
         };
@@ -213,10 +214,12 @@ impl<'a, H: RemoteHost> ManifestRebuilder<'a, H> {
         {
             self.manifest.raise_log_start(log.local_start_offset());
         }
-        let mut entries = cover(&found, self.manifest.end..end, self.generation, self.host.wall_clock_ms().0);
+        let mut entries =
+            cover_range(&found, self.manifest.end..end, self.generation, self.host.wall_clock_ms().0);
         for entry in &mut entries {
             let clipped =
-                copy::clip(&**self.host, (log.id(), &self.manifest), entry, entry.extent.end).await?;
+                copy::truncate_chunk(&**self.host, (log.id(), &self.manifest), entry, entry.extent.end)
+                    .await?;
             entry.extent = clipped.ok_or(TieringError::Outdated)?;
         }
         self.append(&mut chunks, entries);
@@ -224,7 +227,7 @@ impl<'a, H: RemoteHost> ManifestRebuilder<'a, H> {
             let entries = self.upload_tail(newest, saved, chunks.last()).await?;
             self.append(&mut chunks, entries);
         }
-        let is_rescued = self.may_lack_end
+        let is_rescued = self.may_have_lost_tail
             && !log.matches_remote_history(self.manifest.end, self.manifest.last_epoch)
             && rescue::upload_last_copies(self.host, self.writer, &self.manifest, &mut chunks).await?;
         if (is_rescued || self.manifest != original) && !chunks.is_empty() {
@@ -279,9 +282,14 @@ impl<'a, H: RemoteHost> ManifestRebuilder<'a, H> {
         }
         let generations = BTreeSet::from_iter(found.iter().map(|chunk| chunk.extent.object.generation));
         let image = self.host.image();
-        let is_sole_writer = image.backup().is_none_or(|backup| PointId::restores_of(backup.owner) == 0)
-            && image.topics().filter(|topic| family_of(topic.id) == family_of(id.topic_id)).count() == 1;
-        let (mut found, end) = self.continuation(found);
+        let is_sole_writer =
+            image.backup().is_none_or(|backup| RestorePointId::restore_count(backup.owner) == 0)
+                && image
+                    .topics()
+                    .filter(|topic| clone_family_id(topic.id) == clone_family_id(id.topic_id))
+                    .count()
+                    == 1;
+        let (mut found, end) = self.chunks_after_end(found);
         match generations.first().filter(|_| is_sole_writer && generations.len() == 1) {
             Some(generation) => {
                 self.generation = *generation;
@@ -294,9 +302,9 @@ impl<'a, H: RemoteHost> ManifestRebuilder<'a, H> {
 
     /// Returns the chunks that may follow the manifest's end, and the offset up to which they must cover the
     /// log.
-    fn continuation(&self, mut found: Vec<FoundChunk>) -> (Vec<FoundChunk>, Offset) {
+    fn chunks_after_end(&self, mut found: Vec<FoundChunk>) -> (Vec<FoundChunk>, Offset) {
         found.retain(|chunk| self.may_follow(chunk.extent.end, chunk.last_epoch));
-        let ends = found.iter().map(|chunk| chunk.extent.end).filter(|_| self.may_lack_end);
+        let ends = found.iter().map(|chunk| chunk.extent.end).filter(|_| self.may_have_lost_tail);
         let end = ends.fold(self.writer.log.local_start_offset(), Offset::max);
         (found, end)
     }
@@ -309,7 +317,7 @@ impl<'a, H: RemoteHost> ManifestRebuilder<'a, H> {
             && Some(last_epoch) >= self.manifest.last_epoch
             && last_epoch <= self.writer.epoch
             && (log.matches_remote_history(end, Some(last_epoch))
-                || self.may_lack_end && Some(last_epoch) >= log.latest_leader_epoch())
+                || self.may_have_lost_tail && Some(last_epoch) >= log.latest_leader_epoch())
     }
 
     fn append(&mut self, chunks: &mut Vec<Extent>, entries: Vec<FoundChunk>) {
@@ -325,7 +333,7 @@ impl<'a, H: RemoteHost> ManifestRebuilder<'a, H> {
         last_chunk: Option<&Extent>,
     ) -> Result<Vec<FoundChunk>, TieringError> {
         let log = &self.writer.log;
-        if !self.may_lack_end
+        if !self.may_have_lost_tail
             || saved.end <= log.offsets().log_end_offset
             || !(saved.start..saved.end).contains(&self.manifest.end)
         {

@@ -15,7 +15,7 @@ use std::rc::Rc;
 
 use futures::FutureExt;
 use protocol::ErrorCode;
-use storage::remote::{Extent, FoundChunk, Inventory, Manifest, cover};
+use storage::remote::{Extent, FoundChunk, Inventory, Manifest, cover_range};
 use storage::{Offset, PartitionLog, TopicIdPartition};
 
 use super::backup::BackupError;
@@ -110,7 +110,9 @@ impl<'a, H: RemoteHost> ManifestEdit<'a, H> {
             let candidates: Vec<_> =
                 found.iter().copied().filter(|chunk| chunk.extent.object.generation == *generation).collect();
             let fill = |entry: &FoundChunk| match entry.extent.is_lost() {
-                true => cover(&candidates, entry.extent.start..entry.extent.end, own_generation, now_ms),
+                true => {
+                    cover_range(&candidates, entry.extent.start..entry.extent.end, own_generation, now_ms)
+                }
                 false => vec![*entry],
             };
             entries = entries.iter().flat_map(fill).collect();
@@ -124,7 +126,9 @@ impl<'a, H: RemoteHost> ManifestEdit<'a, H> {
         for (entry, end) in
             entries.iter().zip(entries.iter().skip(1).map(|next| next.extent.start).chain([hole.end]))
         {
-            new.extend(copy::clip(&**self.host, (self.writer.log.id(), self.manifest), entry, end).await?);
+            new.extend(
+                copy::truncate_chunk(&**self.host, (self.writer.log.id(), self.manifest), entry, end).await?,
+            );
         }
         self.splice(hole, new);
         Ok(())
@@ -190,12 +194,12 @@ pub(super) async fn replace_damaged<H: RemoteHost>(
     for (hole, generation) in holes {
         let candidates: Vec<_> =
             found.iter().copied().filter(|chunk| chunk.extent.object.generation == generation).collect();
-        let mut entries = cover(&candidates, hole.clone(), generation, 0);
+        let mut entries = cover_range(&candidates, hole.clone(), generation, 0);
         entries.retain(|entry| !entry.extent.is_lost());
         let old: Vec<_> = edit.chunks.iter().copied().filter(|chunk| hole.contains(&chunk.start)).collect();
         let new: Vec<_> = entries.iter().map(|entry| entry.extent).collect();
         if !old.iter().any(Extent::is_lost)
-            && !entries.iter().any(|entry| entry.is_clipped)
+            && !entries.iter().any(|entry| entry.needs_truncation)
             && fingerprint(&old) == fingerprint(&new)
         {
             edit.splice(&hole, new);

@@ -52,10 +52,10 @@ pub(super) async fn upload_last_copies<H: RemoteHost>(
             }
             false => {
                 let part = FoundChunk {
-                    is_clipped: true,
+                    needs_truncation: true,
                     ..FoundChunk::new(Extent { start: offsets.start, ..*chunk }, writer.epoch)
                 };
-                copy::clip(&**host, (log.id(), manifest), &part, offsets.end).await
+                copy::truncate_chunk(&**host, (log.id(), manifest), &part, offsets.end).await
             }
         };
         listed.extend(remainder(chunk.start.max(manifest.log_start)..overlap.start).await?);

@@ -5,7 +5,7 @@ use std::rc::Rc;
 
 use storage::remote::Manifest;
 
-use super::state::{TieringError, proven_now_ms};
+use super::state::{TieringError, validated_now_ms};
 use super::writer::ManifestWriter;
 use super::{RemoteHost, probe};
 
@@ -16,7 +16,7 @@ pub(super) async fn expire<H: RemoteHost>(
 ) -> Result<(), TieringError> {
     let _guard = writer.edit_lock.lock().await;
     let dropped = drop_chunks(host, writer).await;
-    let (log, now_ms) = (&writer.log, proven_now_ms(&**host));
+    let (log, now_ms) = (&writer.log, validated_now_ms(&**host));
     let local_end = log.expired_end(now_ms).await.unwrap_or_default();
     let raise = |manifest: &mut Manifest| {
         // A page that could not be read expires as a whole.
@@ -57,7 +57,7 @@ async fn drop_chunks<H: RemoteHost>(
         } else if probe::check_shared(&**host, &[]).is_err() || is_lost && first.end > manifest.log_start {
             break;
         } else {
-            let _transfer = host.remote().transfers.acquire().await;
+            let _transfer = host.remote().transfer_permits.acquire().await;
             match host.remote().downloads()?.chunks(log.id(), &first).await {
                 // The chunks of a lost page are deleted through the quarantine.
                 Err(_) if first.end <= manifest.log_start => {
@@ -67,7 +67,7 @@ async fn drop_chunks<H: RemoteHost>(
                 listed => listed?,
             }
         };
-        let now_ms = proven_now_ms(&**host);
+        let now_ms = validated_now_ms(&**host);
         manifest = writer
             .commit(host, |manifest| {
                 Some(manifest.expire(&oldest, &log.config(), writer.untiered_bytes(), now_ms))

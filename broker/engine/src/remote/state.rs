@@ -11,7 +11,9 @@ use coord::remote::Catalog;
 use coord::types::BrokerId;
 use protocol::ErrorCode;
 use protocol::records::BatchError;
-use storage::remote::{Archive, Bucket, Downloads, ObjectId, Objects, PointId, RemoteError};
+use storage::remote::{
+    BackupStore, Bucket, Downloads, ObjectId, PartitionObjects, RemoteError, RestorePointId,
+};
 use storage::{MonotonicMs, Offset, ReadError, TopicIdPartition, WakeSignal};
 use tokio::sync::{Mutex, Semaphore};
 
@@ -73,7 +75,7 @@ pub struct RemoteSettings {
     /// How far back a restore can go.
     pub point_retention_ms: i64,
     /// The number of points after which a log is fully repacked, so that old packs can be deleted.
-    pub base_rounds: u64,
+    pub repack_interval_points: u64,
     /// Whether the controller enables tiering for all topics.
     pub tiers_all_topics: bool,
     /// The node's quota for uploads.
@@ -105,7 +107,7 @@ impl RemoteSettings {
             host_name: broker_config::host_name(),
             point_interval_ms: ms(config.restore_point_interval_ms),
             point_retention_ms: ms(config.restore_point_retention_ms),
-            base_rounds: 360,
+            repack_interval_points: 360,
             tiers_all_topics: config.remote_tier_all_topics,
             copy_quota: info.budgets.remote_copy.clone(),
             fetch_quota: info.budgets.remote_fetch.clone(),
@@ -164,11 +166,11 @@ pub struct RemoteState<H: Host> {
     pub(super) settings: RemoteSettings,
     pub(super) backup: super::backup::State<H::Disk>,
     pub(super) health: super::health::Health,
-    pub(super) recovery: super::recovery::PointCache,
+    pub(super) point_cache: super::recovery::PointCache,
     /// The state of the rate limiter for verification reads: the time until which their budget is spent.
     pub(super) eviction_reads_ms: Cell<Option<MonotonicMs>>,
     pub(super) rebuilds: super::jobs::Jobs<super::repair::RebuildPlan>,
-    pub(super) recoveries: Semaphore,
+    pub(super) recovery_permits: Semaphore,
     pub(super) packed_bytes: Counter,
     pub(super) compactions: Counter,
     pub(super) connection: OnceCell<(Rc<dyn Bucket>, Rc<Downloads>)>,
@@ -179,8 +181,8 @@ pub struct RemoteState<H: Host> {
     pub(super) probe_signal: Rc<WakeSignal>,
     pub(super) upload_memory: Budget,
     pub(super) pacer: super::pacer::Pacer,
-    pub(super) transfers: Semaphore,
-    pub(super) commands: Semaphore,
+    pub(super) transfer_permits: Semaphore,
+    pub(super) command_permits: Semaphore,
     /// Held while the catalog's topic is being created.
     pub(super) catalog_creation_lock: Mutex<()>,
     pub(super) uploaded_bytes: Counter,
@@ -199,10 +201,10 @@ impl<H: Host> RemoteState<H> {
             connection: OnceCell::new(),
             backup: Default::default(),
             health: Default::default(),
-            recovery: Default::default(),
+            point_cache: Default::default(),
             eviction_reads_ms: Cell::default(),
             rebuilds: Default::default(),
-            recoveries: Semaphore::new(RECOVERIES_MAX),
+            recovery_permits: Semaphore::new(RECOVERIES_MAX),
             packed_bytes: Counter::default(),
             compactions: Counter::default(),
             writers: RefCell::default(),
@@ -210,8 +212,8 @@ impl<H: Host> RemoteState<H> {
             probe_signal: WakeSignal::new(),
             upload_memory: Budget::new((settings.memory_bytes / 4).max(settings.part_bytes) as u64),
             pacer: Default::default(),
-            transfers: Semaphore::new(TRANSFERS_MAX),
-            commands: Semaphore::new(COMMANDS_MAX),
+            transfer_permits: Semaphore::new(TRANSFERS_MAX),
+            command_permits: Semaphore::new(COMMANDS_MAX),
             catalog_creation_lock: Mutex::new(()),
             uploaded_bytes: Counter::default(),
             downloaded_bytes: Counter::default(),
@@ -232,12 +234,12 @@ impl<H: Host> RemoteState<H> {
         Ok(&*self.connection.get().ok_or(RemoteError::NoBucket)?.0)
     }
 
-    pub(super) fn objects(&self, id: TopicIdPartition) -> Result<Objects<'_>, RemoteError> {
-        Ok(Objects { bucket: self.bucket()?, id })
+    pub(super) fn objects(&self, id: TopicIdPartition) -> Result<PartitionObjects<'_>, RemoteError> {
+        Ok(PartitionObjects { bucket: self.bucket()?, id })
     }
 
-    pub(super) fn archive(&self, id: u64) -> Result<Archive<'_>, RemoteError> {
-        Ok(Archive { bucket: self.bucket()?, id })
+    pub(super) fn backup_store(&self, id: u64) -> Result<BackupStore<'_>, RemoteError> {
+        Ok(BackupStore { bucket: self.bucket()?, id })
     }
 
     pub(super) fn downloads(&self) -> Result<&Downloads, RemoteError> {
@@ -308,7 +310,7 @@ impl<H: Host> RemoteState<H> {
             (
                 "broker_remote_failing",
                 "1 if tiered storage has a problem, or has failed within the last minute.",
-                self.failure(now_ms).is_some().into(),
+                self.current_error(now_ms).is_some().into(),
             ),
         ] {
             samples.gauge(name, help, &labels, value as f64);
@@ -330,8 +332,8 @@ pub(super) fn partition_name(log: &storage::PartitionLog<impl storage::disk::Dis
 }
 
 /// Returns the validated wall clock time, which is safe to use for time-based deletion.
-pub(super) fn proven_now_ms(host: &impl super::RemoteHost) -> i64 {
-    crate::coordinators::CoordinatorHost::<Catalog>::now(host).proven.0
+pub(super) fn validated_now_ms(host: &impl super::RemoteHost) -> i64 {
+    crate::coordinators::CoordinatorHost::<Catalog>::now(host).validated.0
 }
 
 /// The number of nonce bits that identify the owner.
@@ -348,7 +350,7 @@ pub(super) fn new_nonce(host: &impl super::RemoteHost) -> u64 {
 /// changed owner.
 pub(super) fn is_own_object(host: &impl super::RemoteHost, object: &ObjectId) -> bool {
     host.image().backup().is_none_or(|backup| {
-        PointId::restores_of(backup.owner) == 0
+        RestorePointId::restore_count(backup.owner) == 0
             || object.nonce >> (u64::BITS - OWNER_BITS) == backup.owner % (1 << OWNER_BITS)
     })
 }

@@ -96,7 +96,7 @@ fn is_due<H: RemoteHost>(host: &H, writer: &ManifestWriter<H::Disk>) -> bool {
                     || manifest.end < writer.log.local_start_offset()
                     || writer.log.due_eviction().is_some()
                     || eviction::end_of_tiered_damage(host, writer).is_some()
-                    || eviction::is_handover_due(host, writer)
+                    || eviction::is_reassignment_check_due(host, writer)
                     || now_ms >= writer.next_retention_ms.get()
                     || upload::due_end(host, writer).is_some()
             }
@@ -135,7 +135,7 @@ async fn maintain_log<H: RemoteHost>(
         writer.commit(host, |_| Some(Vec::new())).await?;
         eviction::evict_damaged(host, writer).await?;
         eviction::evict(host, &writer.log).await;
-        eviction::verify_for_handover(host, writer).await;
+        eviction::verify_for_reassignment(host, writer).await;
         if host.now_ms() >= writer.next_retention_ms.get() {
             writer.next_retention_ms.set(
                 host.now_ms()

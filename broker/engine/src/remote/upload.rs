@@ -20,7 +20,7 @@ pub(super) fn due_end<H: RemoteHost>(host: &H, writer: &ManifestWriter<H::Disk>)
     let (settings, log) = (&host.remote().settings, &writer.log);
     let (start, end) = (log.manifest()?.end, log.uploadable_end(host.wall_clock_ms().0));
     if start >= end || start < log.local_start_offset() {
-        if !log.is_cut() {
+        if !log.has_cut() {
             writer.waiting_since_ms.set(None);
         }
         return None;
@@ -28,12 +28,12 @@ pub(super) fn due_end<H: RemoteHost>(host: &H, writer: &ManifestWriter<H::Disk>)
     let since_ms = writer.waiting_since_ms.get().unwrap_or(host.now_ms());
     writer.waiting_since_ms.set(Some(since_ms));
     let waited_ms = host.now_ms() - since_ms;
-    let min_bytes = if waited_ms >= settings.upload_interval_ms || log.is_cut() {
+    let min_bytes = if waited_ms >= settings.upload_interval_ms || log.has_cut() {
         settings.part_bytes
     } else {
         settings.chunk_bytes
     };
-    let is_due = log.needed_tiered_end() > start
+    let is_due = log.required_upload_end() > start
         || waited_ms >= settings.upload_delay_max_ms
         || waited_ms >= span_max_ms(&log.config())
         || log.available_bytes(start, end, min_bytes).is_ok_and(|bytes| bytes >= min_bytes);
@@ -55,7 +55,7 @@ pub(super) async fn upload<H: RemoteHost>(
     manifest: &Manifest,
     end: Offset,
 ) -> Result<(), TieringError> {
-    let transfer = host.remote().transfers.acquire().await;
+    let transfer = host.remote().transfer_permits.acquire().await;
     probe::check_shared(
         &**host,
         &host.partition_state(&writer.log.id()).ok_or(TieringError::Outdated)?.in_sync_replicas,

@@ -78,7 +78,7 @@ impl<D: Disk> ManifestWriter<D> {
     }
 
     /// Returns whether the log may have lost its tail and has no other replica.
-    pub(crate) fn has_lost_end(&self) -> bool {
+    pub(crate) fn has_lost_tail(&self) -> bool {
         self.log.damage().is_incomplete && !self.log.is_replicated()
     }
 
@@ -115,7 +115,7 @@ impl<D: Disk> ManifestWriter<D> {
     }
 
     /// Opens the manifest, which fences earlier writers. Stores `initial` if the catalog has no manifest.
-    pub(crate) async fn fence_others(
+    pub(crate) async fn fence_earlier_writers(
         &self,
         host: &Rc<impl RemoteHost<Disk = D>>,
         initial: Manifest,
@@ -133,7 +133,7 @@ impl<D: Disk> ManifestWriter<D> {
             host.create_catalog().await.map_err(TieringError::Catalog)?;
         }
         let initial = recovery::check_catalog(host, self).await?;
-        let manifest = self.fence_others(host, initial).await?;
+        let manifest = self.fence_earlier_writers(host, initial).await?;
         if manifest.end < self.log.local_start_offset() {
             // The catalog has changed since it was checked.
             return Err(TieringError::Outdated);
@@ -141,7 +141,7 @@ impl<D: Disk> ManifestWriter<D> {
         if self.log.is_unverified() {
             self.reconcile(host, &manifest).await?;
         }
-        if self.has_lost_end() && self.log.offsets().log_end_offset < manifest.end {
+        if self.has_lost_tail() && self.log.offsets().log_end_offset < manifest.end {
             // The only replica has lost its tail. The log stays marked incomplete, but regains the records in
             // the bucket.
             host.store().restart_with(&self.log.id(), manifest.end, &Seed::at_end_of(&manifest)).await?;
@@ -221,7 +221,7 @@ impl<D: Disk> ManifestWriter<D> {
             && let Some(existing) = self.send(host, Command::Describe).await?
             && (existing.tiering_epoch < self.log.config().tiering_epoch || existing.extents.is_empty())
         {
-            let emptied = self.fence_others(host, self.new_manifest(&**host, Offset::ZERO)).await?;
+            let emptied = self.fence_earlier_writers(host, self.new_manifest(&**host, Offset::ZERO)).await?;
             if !emptied.extents.is_empty() {
                 return Err(TieringError::Outdated);
             }

@@ -96,7 +96,7 @@ async fn check_unrecoverable<H: ControllerHost>(
         }
     }
     links.close();
-    let reason = match peers.uncertain().first() {
+    let reason = match peers.unreadable_peers().first() {
         _ if from < loss.end => {
             format!("Another replica has offset {from}; the broker is repairing the log.")
         }

@@ -47,7 +47,7 @@ impl<'a, H: ControllerHost> Peers<'a, H> {
     }
 
     /// Returns the replicas that could not be read, and so may have the missing records.
-    pub(crate) fn uncertain(&self) -> Vec<BrokerId> {
+    pub(crate) fn unreadable_peers(&self) -> Vec<BrokerId> {
         self.unresponsive.borrow().union(&self.failed.borrow()).copied().collect()
     }
 
@@ -255,8 +255,8 @@ async fn read(
     if next_offset <= offsets.start {
         return out_of_range(offsets.end);
     }
-    let (state, me) = (shard.partition_state(&id), shard.broker_id());
-    let is_in_sync = state.as_ref().is_some_and(|state| state.in_sync_replicas.contains(&me));
+    let (state, broker_id) = (shard.partition_state(&id), shard.broker_id());
+    let is_in_sync = state.as_ref().is_some_and(|state| state.in_sync_replicas.contains(&broker_id));
     let leader_replica =
         shard.replicas().get(&id).filter(|replica| matches!(replica.role(), Role::Leader { .. }));
     ReadReplicaResponse {

@@ -55,14 +55,14 @@ async fn send<H: ControllerHost>(shard: &Rc<H>, reports: Vec<Report>) -> Result<
     if !shard.controller_config().is_standalone() {
         return commands::report_replicas(shard, &reports).await;
     }
-    let (me, broker_epoch) = (shard.broker_id(), commands::broker_epoch(shard)?);
-    submit_with_view(shard, move |view| report_replicas(view, me, broker_epoch, &reports)).await
+    let (broker_id, broker_epoch) = (shard.broker_id(), commands::broker_epoch(shard)?);
+    submit_with_view(shard, move |view| report_replicas(view, broker_id, broker_epoch, &reports)).await
 }
 
 /// Returns the replicas whose condition differs from the metadata. A log is reported as incomplete at
 /// startup, and again if it is still eligible once another replica leads.
 fn pending_reports(shard: &impl ControllerHost, is_startup: bool) -> Vec<Report> {
-    let (image, store, me) = (shard.image(), shard.store(), shard.broker_id());
+    let (image, store, broker_id) = (shard.image(), shard.store(), shard.broker_id());
     if image.format_version() < FormatVersion::V2 {
         return Vec::new();
     }
@@ -73,12 +73,12 @@ fn pending_reports(shard: &impl ControllerHost, is_startup: bool) -> Vec<Report>
         let is_planted = shard.controller_config().planted.has(PlantedBug::IncompleteStaysEligible);
         // A replica that led after an unclean election is still eligible, and cannot catch up until it loses
         // that eligibility.
-        let is_replaced = state.leader.is_some() && state.leader != me && state.is_complete(me);
+        let is_replaced = state.leader.is_some() && state.leader != broker_id && state.is_complete(broker_id);
         if (is_startup || is_replaced) && is_damaged && log.damage().is_incomplete && !is_planted {
             return Some((id, ReplicaCondition::Incomplete));
         }
         let condition = if is_damaged { ReplicaCondition::Damaged } else { ReplicaCondition::Intact };
-        (state.replicas.contains(&me) && state.damaged_replicas.contains(&me) != is_damaged)
+        (state.replicas.contains(&broker_id) && state.damaged_replicas.contains(&broker_id) != is_damaged)
             .then_some((id, condition))
     };
     store.partitions().into_iter().filter_map(report_for).collect()

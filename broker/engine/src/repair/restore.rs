@@ -25,13 +25,13 @@ pub(super) async fn run<H: ControllerHost>(shard: Rc<H>) {
     while !shard.is_closing() {
         let seen_changes = store.damage_changes();
         let logs = store.partitions().into_iter().filter_map(|id| store.partition(&id));
-        let logs: Vec<_> = logs.filter(|log| needs_attention(&*shard, log)).collect();
+        let logs: Vec<_> = logs.filter(|log| needs_repair_or_cleanup(&*shard, log)).collect();
         if logs.is_empty() {
             store.damage_changed(seen_changes).await;
         }
         for log in logs.iter().filter(|_| !shard.is_closing() && store.format_version() >= FormatVersion::V2)
         {
-            if let Err(error) = restore(&shard, &links, log).await {
+            if let Err(error) = repair_log(&shard, &links, log).await {
                 let partition = format!("{}-{}", log.topic(), log.id().partition);
                 broker_log::warn!(partition, %error, "cannot repair a replica; retrying");
             }
@@ -42,24 +42,24 @@ pub(super) async fn run<H: ControllerHost>(shard: Rc<H>) {
     }
 }
 
-fn needs_attention<H: ControllerHost>(shard: &H, log: &PartitionLog<H::Disk>) -> bool {
+fn needs_repair_or_cleanup<H: ControllerHost>(shard: &H, log: &PartitionLog<H::Disk>) -> bool {
     // The damaged files of a sole replica are left for the operator to remove.
-    let has_leftovers = || {
+    let has_files_to_clean_up = || {
         log.has_damaged_files()
             && shard.partition_state(&log.id()).is_some_and(|state| state.replicas.len() > 1)
     };
-    (log.is_damaged() || has_leftovers()) && log.offline_reason().is_none()
+    (log.is_damaged() || has_files_to_clean_up()) && log.offline_reason().is_none()
 }
 
-async fn restore<H: ControllerHost>(
+async fn repair_log<H: ControllerHost>(
     shard: &Rc<H>,
     links: &RpcClient<H::PeerLink>,
     log: &PartitionLog<H::Disk>,
 ) -> Result<(), ReadError> {
-    let (store, me) = (shard.store(), shard.broker_id());
+    let (store, broker_id) = (shard.store(), shard.broker_id());
     if !log.is_damaged() {
         let is_healthy = |state: &PartitionImage| {
-            state.in_sync_replicas.contains(&me) && !state.damaged_replicas.contains(&me)
+            state.in_sync_replicas.contains(&broker_id) && !state.damaged_replicas.contains(&broker_id)
         };
         return match shard.partition_state(&log.id()).filter(is_healthy) {
             None => Ok(()),
@@ -74,12 +74,16 @@ async fn restore<H: ControllerHost>(
     let before = log.damage();
     store.repair(log, &Peers::new(shard, links, log)).await?;
     let (damage, Some(state)) = (log.damage(), shard.partition_state(&log.id())) else { return Ok(()) };
-    if damage.is_mixed && state.leader == me && damage.missing.is_empty() && damage.corrupt.is_empty() {
-        store.keep_mixed(log).await?;
+    if damage.needs_resync
+        && state.leader == broker_id
+        && damage.missing.is_empty()
+        && damage.corrupt.is_empty()
+    {
+        store.clear_resync(log).await?;
     }
     // The startup report removed this replica from the eligible leaders. Until another replica leads, its
     // salvaged records may be the only copy.
-    let is_follower = state.leader.is_some() && !state.is_complete(me);
+    let is_follower = state.leader.is_some() && !state.is_complete(broker_id);
     if damage.is_incomplete && is_follower {
         store.mark_stale(log).await?;
         store.resume_incomplete(log).await?;

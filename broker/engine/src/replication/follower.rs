@@ -158,7 +158,7 @@ async fn handle_append<H: Host>(
             return;
         }
     }
-    let was_suspect = hosted.may_lack_tombstones();
+    let may_lack_tombstones = hosted.may_lack_tombstones();
     let outcome = loop {
         // Retention may have moved the log start, and a truncation below it would fail.
         update_log_start(hosted);
@@ -178,14 +178,14 @@ async fn handle_append<H: Host>(
     };
     match outcome {
         AppendOutcome::Rejected | AppendOutcome::Diverged { .. } => {}
-        AppendOutcome::Corrupt(problem) => {
-            hosted.log.take_offline(problem);
+        AppendOutcome::Corrupt(reason) => {
+            hosted.log.take_offline(reason);
             return host.replicas().remove(&hosted.id);
         }
         AppendOutcome::Store { restart_at, truncate_to, skip, log_start_offset } => {
             let match_end = spans.last().map_or(append.previous_end, |last| last.end_offset);
             former_log::discard_if_catching_up(hosted, match_end, append).await;
-            if was_suspect && restart_at.is_some() {
+            if may_lack_tombstones && restart_at.is_some() {
                 former_log::save(hosted, *consumer_start_offset).await;
             }
             let restart =

@@ -62,13 +62,13 @@ pub(super) async fn reconcile<H: Host>(
 ) {
     hosted.last_unclean_epoch.set(state.last_unclean_epoch);
     let Some(former) = hosted.log.stash().filter(|_| is_current(host, hosted)) else { return };
-    let me = hosted.replica.borrow().config().broker_id;
+    let broker_id = hosted.replica.borrow().config().broker_id;
     let was_unclean = state.last_unclean_epoch > former.leader_epoch;
     // Records with a later epoch come from a later leader, or from an older release that led the partition
     // here and ignored the former log.
     let has_new_records = hosted.log.latest_leader_epoch() > Some(former.leader_epoch);
     if was_unclean
-        && state.leader == me
+        && state.leader == broker_id
         && !has_new_records
         && former.end > hosted.log.offsets().log_end_offset
     {
@@ -83,7 +83,7 @@ pub(super) async fn reconcile<H: Host>(
         }
     }
     // While there is no leader, the former log may still be needed.
-    if state.is_eligible(me) && (!was_unclean || state.leader.is_some()) {
+    if state.is_complete(broker_id) && (!was_unclean || state.leader.is_some()) {
         discard(&hosted.log).await;
     }
 }

@@ -143,7 +143,7 @@ impl<D: Disk> HostedReplica<D> {
     }
 
     /// See [`Replica::has_pending_isr_change`].
-    pub fn awaits_controller(&self) -> bool {
+    pub fn has_pending_isr_change(&self) -> bool {
         self.replica.borrow().has_pending_isr_change()
     }
 

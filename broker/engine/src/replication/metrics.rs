@@ -88,29 +88,29 @@ struct Lag {
 }
 
 /// Adds the broker-wide replica counts, which are derived from the metadata.
-pub fn collect_census(census: &BrokerPartitionStats, samples: &mut Samples) {
+pub fn collect_partition_stats(stats: &BrokerPartitionStats, samples: &mut Samples) {
     let gauges = [
-        ("partition_count", "Replicas on this broker.", census.replicas),
-        ("leader_count", "Partitions that this broker leads.", census.leaders),
+        ("partition_count", "Replicas on this broker.", stats.replicas),
+        ("leader_count", "Partitions that this broker leads.", stats.leaders),
         (
             "under_replicated_partitions",
             "Under-replicated partitions that this broker leads.",
-            census.under_replicated,
+            stats.under_replicated,
         ),
         (
             "under_min_isr_partition_count",
             "Partitions led by this broker with fewer in-sync replicas than min.insync.replicas; acks=all writes are rejected.",
-            census.under_min_isr,
+            stats.under_min_isr,
         ),
         (
             "at_min_isr_partition_count",
             "Partitions led by this broker with exactly min.insync.replicas in-sync replicas.",
-            census.at_min_isr,
+            stats.at_min_isr,
         ),
         (
             "reassigning_partitions",
             "Partitions led by this broker that are being reassigned.",
-            census.reassigning,
+            stats.reassigning,
         ),
     ];
     for (name, help, count) in gauges {

@@ -28,7 +28,7 @@ pub(super) struct ReleaseState {
 
 /// Requests verification of the records below `end`. Returns the offset below which records may already be
 /// deleted.
-fn request<D: Disk>(hosted: &HostedReplica<D>, end: Offset) -> Offset {
+fn request_verification<D: Disk>(hosted: &HostedReplica<D>, end: Offset) -> Offset {
     let (log, release) = (&hosted.log, &hosted.release);
     let released_end = release.verified_end.get().max(log.local_start_offset());
     if end > released_end && release.requested_end.replace(end) != end {
@@ -51,7 +51,7 @@ pub(crate) fn common_end(host: &impl Host, id: &TopicIdPartition, epoch: LeaderE
 
 /// Returns the offset at which `log` diverges from a leader's log that has `epochs` below `start`. `None` if
 /// they share no epoch.
-fn divergence(log: &LogPositions, epochs: &[EpochEntry], start: Offset) -> Option<Offset> {
+fn divergence_offset(log: &LogPositions, epochs: &[EpochEntry], start: Offset) -> Option<Offset> {
     let ends = std::iter::once(start).chain(epochs.iter().rev().map(|entry| entry.start_offset));
     epochs.iter().rev().zip(ends).find_map(|(entry, end)| {
         let (own_epoch, own_end) = log.end_offset_for_epoch(entry.epoch);
@@ -62,17 +62,17 @@ fn divergence(log: &LogPositions, epochs: &[EpochEntry], start: Offset) -> Optio
 /// Returns how far the log start offset may advance toward the leader's `start`. The leader resends `start`
 /// until the follower confirms it.
 pub(super) fn permitted_start<D: Disk>(hosted: &HostedReplica<D>, start: Offset) -> Offset {
-    if start <= hosted.log.local_start_offset() && !is_pending(hosted)
+    if start <= hosted.log.local_start_offset() && !has_pending_deletion(hosted)
         || hosted.log.config().tiering.is_none()
     {
         return start;
     }
     let start = start.max(hosted.replica.borrow().log().start());
-    request(hosted, start)
+    request_verification(hosted, start)
 }
 
 /// Returns whether the log still has records below the state machine's log start.
-fn is_pending<D: Disk>(hosted: &HostedReplica<D>) -> bool {
+fn has_pending_deletion<D: Disk>(hosted: &HostedReplica<D>) -> bool {
     hosted.replica.borrow().log().start() > hosted.log.local_start_offset()
 }
 
@@ -105,10 +105,10 @@ pub(super) fn defers_restart<D: Disk>(
     let AppendOutcome::Store { restart_at: Some(start), .. } = outcome else { return false };
     // Divergent records need not be kept, and must never be uploaded. Without a common epoch, all records are
     // kept and none is uploaded, because an unclean election may have replaced committed records too.
-    let diverges_at = divergence(hosted.replica.borrow().log(), &seed.epochs, start);
+    let diverges_at = divergence_offset(hosted.replica.borrow().log(), &seed.epochs, start);
     record_match(hosted, received.append.leader_epoch, diverges_at.unwrap_or(Offset::ZERO));
     let end = diverges_at.unwrap_or(start).min(hosted.log.offsets().log_end_offset);
-    let is_deferred = request(hosted, end) < end;
+    let is_deferred = request_verification(hosted, end) < end;
     hosted.release.is_reply_pending.set(is_deferred);
     is_deferred
 }

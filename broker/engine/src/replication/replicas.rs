@@ -476,14 +476,14 @@ pub fn tick<H: Host>(host: &Rc<H>) {
         let Some(hosted) = replicas.get(&id) else { continue };
         hosted.needs_tick.set(false);
         step(host, &hosted, |replica, now_ms, effects| replica.tick(now_ms, effects));
-        let is_settled = {
+        let is_quiescent = {
             let replica = hosted.replica.borrow();
             let mut followers = replica.followers(host.now_ms());
             !replica.has_pending_isr_change()
                 && !replica.awaits_log_start()
                 && followers.all(|status| status.is_in_sync && status.lag_ms == 0)
         };
-        if !is_settled {
+        if !is_quiescent {
             replicas.schedule_tick(&hosted);
         }
     }

@@ -286,9 +286,10 @@ impl Cluster {
             for node in self.nodes.iter_mut().filter(|node| nodes.contains(&node.id.0)) {
                 if let Some(process) = &mut node.process {
                     let is_adding_compacted =
-                        self.adding_compacted == Some(node.id) && !state.is_eligible(node.id);
-                    let follows_gap = process.host.replicas.get(&id).is_none();
-                    let state = PartitionState { is_adding_compacted, follows_gap, ..state.clone() };
+                        self.adding_compacted == Some(node.id) && !state.is_complete(node.id);
+                    let may_have_missed_states = process.host.replicas.get(&id).is_none();
+                    let state =
+                        PartitionState { is_adding_compacted, may_have_missed_states, ..state.clone() };
                     replicas::on_state_changed(&process.host, &id, state);
                     process.pool.run_until_stalled();
                 }
@@ -433,15 +434,15 @@ impl Cluster {
     fn apply_actions(&mut self, loses_replies: bool) {
         let is_slow = self.is_slow;
         for index in 0..self.nodes.len() {
-            let me = self.nodes[index].id;
+            let broker_id = self.nodes[index].id;
             let Some(process) = &mut self.nodes[index].process else { continue };
             process.run(is_slow);
             for action in process.host.actions.take() {
                 match action {
-                    Action::CloseLink(route) => self.open_link(route.leader, me),
-                    Action::Reply(route, _) if loses_replies => self.open_link(route.leader, me),
-                    Action::Reply(route, replies) => self.deliver_replies(me, route, replies),
-                    Action::Propose(id, proposal) => self.alter(me, id, &proposal),
+                    Action::CloseLink(route) => self.open_link(route.leader, broker_id),
+                    Action::Reply(route, _) if loses_replies => self.open_link(route.leader, broker_id),
+                    Action::Reply(route, replies) => self.deliver_replies(broker_id, route, replies),
+                    Action::Propose(id, proposal) => self.alter_partition(broker_id, id, &proposal),
                 }
             }
         }
@@ -459,7 +460,7 @@ impl Cluster {
         }
     }
 
-    fn alter(&mut self, from: BrokerId, id: TopicIdPartition, proposal: &AlterPartition) {
+    fn alter_partition(&mut self, from: BrokerId, id: TopicIdPartition, proposal: &AlterPartition) {
         let (leader_epoch, partition_epoch) = (proposal.leader_epoch, proposal.partition_epoch);
         let request = IsrProposal {
             sender: from,
@@ -653,7 +654,7 @@ impl Random {
 }
 
 /// Asserts that all logs are identical and contain every acknowledged batch once, in order.
-fn check(cluster: &mut Cluster, producers: &[Producer], context: &str) {
+fn assert_logs_consistent(cluster: &mut Cluster, producers: &[Producer], context: &str) {
     for (partition, producer) in producers.iter().enumerate() {
         let partition = partition as i32;
         let first = cluster.content(0, partition);
@@ -694,7 +695,7 @@ fn batches_are_committed_and_replicated_to_all_nodes() {
         assert!(producer.acknowledged >= 40, "{}", producer.acknowledged);
     }
     cluster.settle();
-    check(&mut cluster, &producers, "without faults");
+    assert_logs_consistent(&mut cluster, &producers, "without faults");
 }
 
 #[test]
@@ -726,7 +727,7 @@ fn a_restarted_follower_catches_up_from_segments_with_a_rate_limit_set() {
     for _ in 0..10 {
         cluster.settle();
     }
-    check(&mut cluster, &producers, "after catching up");
+    assert_logs_consistent(&mut cluster, &producers, "after catching up");
     let cold_reads: u64 = cluster.nodes[..2]
         .iter()
         .map(|node| node.process.as_ref().unwrap().host.store.stats().cold_reads)
@@ -902,7 +903,11 @@ fn readers_on_a_follower_are_woken_by_commits_and_leader_changes() {
     cluster.append(0, 0, &batch(1, 0, 10)).map(drop).unwrap();
     cluster.settle();
     assert_eq!(signal.wait().now_or_never(), Some(()));
-    assert_eq!(log.offsets().high_watermark, Offset(1), "the high watermark must arrive without another batch");
+    assert_eq!(
+        log.offsets().high_watermark,
+        Offset(1),
+        "the high watermark must arrive without another batch"
+    );
 
     log.subscribe(&signal);
     assert_eq!(signal.wait().now_or_never(), None);
@@ -980,7 +985,7 @@ fn nothing_acknowledged_is_lost_when_nodes_crash_and_links_break() {
             }
         }
         cluster.settle();
-        check(&mut cluster, &producers, &format!("seed {seed}"));
+        assert_logs_consistent(&mut cluster, &producers, &format!("seed {seed}"));
         acknowledged += producers.iter().map(|producer| producer.acknowledged).sum::<i32>();
     }
     assert!(acknowledged as u64 > seeds * 20, "{acknowledged} were acknowledged in {seeds} runs");

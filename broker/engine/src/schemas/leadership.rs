@@ -24,7 +24,7 @@ use protocol::messages::offset_for_leader_epoch::{
 use storage::LeaderEpoch;
 use tokio::sync::Mutex;
 
-use super::{SchemaHost, led_partition, schemas_topic};
+use super::{SchemaHost, leader_partition, schemas_topic};
 use crate::controller::commands::sync_metadata;
 use crate::data::partitions::{self, LocalPartition};
 use crate::share::peers::detached;
@@ -54,7 +54,7 @@ pub(super) async fn is_confirmed<H: SchemaHost>(host: &Rc<H>, epoch: LeaderEpoch
     };
     let either = select_ok([by_replicas.map(|all| all.map(drop)).boxed_local(), by_quorum.boxed_local()]);
     let is_confirmed = host.timeout(TIMEOUT, either).await.is_some_and(|outcome| outcome.is_ok());
-    (led_partition(host)?.leader_epoch == epoch)
+    (leader_partition(host)?.leader_epoch == epoch)
         .then_some(is_confirmed)
         .ok_or(ErrorCode::NOT_LEADER_OR_FOLLOWER)
 }

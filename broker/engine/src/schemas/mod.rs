@@ -153,12 +153,12 @@ fn schemas_topic(image: &MetadataImage) -> Result<&TopicImage, ErrorCode> {
     partitions::find_topic(image, TopicName::Name(SCHEMAS_TOPIC))
 }
 
-fn led_partition(host: &Rc<impl SchemaHost>) -> Result<LeaderPartition, ErrorCode> {
+fn leader_partition(host: &Rc<impl SchemaHost>) -> Result<LeaderPartition, ErrorCode> {
     partitions::find_leader_partition(host, schemas_topic(&host.image())?, 0)
 }
 
 async fn submit<H: SchemaHost>(host: &Rc<H>, request: SchemaLogRequest<'static>) -> SchemaLogResult {
-    let submitted = host.call(led_partition(host)?.owner, move |host| {
+    let submitted = host.call(leader_partition(host)?.owner, move |host| {
         let started = AppendQueue::call(host, move |host| start_request(host, request));
         async move { started.await?.await }
     });
@@ -175,19 +175,19 @@ fn start_request<H: SchemaHost>(
     host: &Rc<H>,
     request: SchemaLogRequest<'static>,
 ) -> Result<impl Future<Output = SchemaLogResult> + use<H>, ErrorCode> {
-    let LeaderPartition { id, leader_epoch, .. } = led_partition(host)?;
+    let LeaderPartition { id, leader_epoch, .. } = leader_partition(host)?;
     let is_same_topic = request.topic_id == id.topic_id;
     let is_fenced = is_same_topic && request.last_epoch > leader_epoch.0;
     let log = host.store().partition(&id).filter(|_| !is_fenced).ok_or(ErrorCode::NOT_LEADER_OR_FOLLOWER)?;
     log.check_readable().map_err(|error| error.code())?;
-    let led = LeaderLog::new(&**host, log.clone()).map_err(|error| error.code())?;
+    let leader_log = LeaderLog::new(&**host, log.clone()).map_err(|error| error.code())?;
     let (next, end, planted) =
         (Offset(request.next_offset), log.offsets().log_end_offset, host.replicas().planted());
-    let continues = next == Offset::ZERO
+    let matches_log = next == Offset::ZERO
         || is_same_topic
             && (Offset::ZERO..=end).contains(&next)
             && epoch_before(&log, next) == request.last_epoch;
-    let is_current = continues && (next == end || planted.has(PlantedBug::SchemaAppendUnchecked));
+    let is_current = matches_log && (next == end || planted.has(PlantedBug::SchemaAppendUnchecked));
     let writer = (!request.batch.is_empty()).then_some(request.writer);
     let appending = writer
         .filter(|writer| is_current && host.schema_leader().writers.admit(*writer, host.now_ms()))
@@ -201,7 +201,7 @@ fn start_request<H: SchemaHost>(
             append_now(host, &[append], AppendOptions::replicated(COMMIT_TIMEOUT))
         });
     let (host, offsets) = (Rc::clone(host), log.offsets());
-    let (tail, end) = match led.uncommitted_tail() {
+    let (tail, end) = match leader_log.uncommitted_tail() {
         // Only this leader could have acknowledged the records above the high watermark, and it has not. A
         // read need not wait for them, which could take long with too few in-sync replicas.
         Some(_) if writer.is_none() && log.epoch_of_record(offsets.high_watermark) == Some(leader_epoch) => {
@@ -209,7 +209,7 @@ fn start_request<H: SchemaHost>(
         }
         tail => (tail, offsets.log_end_offset),
     };
-    let from = if continues { next } else { Offset::ZERO };
+    let from = if matches_log { next } else { Offset::ZERO };
     let is_under_min_isr = host.replicas().get(&id).is_some_and(|replica| !replica.has_min_isr());
     Ok(async move {
         if writer.is_none() && tail.is_some() && is_under_min_isr {
@@ -218,7 +218,7 @@ fn start_request<H: SchemaHost>(
             let committed = batch_before(&log, end).await?;
             host.transactions().coordinators.wait_until_resumed().await;
             let read = read(&log, from, committed).await?;
-            return partial_read(SchemaLogResponse { starts_over: !continues, ..read }, from);
+            return partial_read(SchemaLogResponse { starts_over: !matches_log, ..read }, from);
         }
         let is_appended = appending.is_some();
         if let Some(appending) = appending {
@@ -239,7 +239,7 @@ fn start_request<H: SchemaHost>(
             return Err(ErrorCode::OFFSET_NOT_AVAILABLE);
         }
         let response =
-            SchemaLogResponse { is_appended, starts_over: !continues, ..read(&log, from, end).await? };
+            SchemaLogResponse { is_appended, starts_over: !matches_log, ..read(&log, from, end).await? };
         match writer {
             Some(writer) if !is_appended => host.schema_leader().writers.on_rejected(writer, host.now_ms()),
             None if response.is_at_end && !leadership::is_confirmed(&host, leader_epoch).await? => {

@@ -35,7 +35,7 @@ pub fn apply<H: ShareHost>(
     let host = Rc::clone(host);
     async move {
         let (queue, write) = applied.ok_or(ErrorCode::INVALID_RECORD_STATE)??;
-        let is_durable = || is_immediate || queue.confirmed_write.get() >= write;
+        let is_durable = || is_immediate || queue.durable_write.get() >= write;
         let completed = queue.written.wait_until(|| is_durable() || queue.is_closed.get());
         host.timeout(TIMEOUT, completed).await.ok_or(ErrorCode::COORDINATOR_NOT_AVAILABLE)?;
         if is_durable() { Ok(()) } else { Err(ErrorCode::NOT_LEADER_OR_FOLLOWER) }

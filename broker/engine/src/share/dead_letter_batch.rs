@@ -23,7 +23,7 @@ const HEADERS: [&str; 6] = [
 ];
 /// The header of a dead letter that lacks part of its source record, so that it is not mistaken for a
 /// tombstone. The header's value is the cause.
-const INCOMPLETE: &str = "__dlq.errors.incomplete";
+const INCOMPLETE_HEADER: &str = "__dlq.errors.incomplete";
 /// Upper bounds on the encoding overhead of a record and of a header, in bytes.
 const RECORD_OVERHEAD: usize = 24;
 const HEADER_OVERHEAD: usize = 8;
@@ -123,7 +123,8 @@ impl DeadLetters {
         for &(keeps_headers, incomplete) in attempts {
             let source_headers =
                 record.filter(|_| keeps_headers).into_iter().flat_map(|record| record.headers.clone());
-            let added = HEADERS.into_iter().zip(values).chain(incomplete.map(|cause| (INCOMPLETE, cause)));
+            let added =
+                HEADERS.into_iter().zip(values).chain(incomplete.map(|cause| (INCOMPLETE_HEADER, cause)));
             let added =
                 added.map(|(key, value)| RecordHeader { key: key.as_bytes(), value: Some(value.as_bytes()) });
             let source_headers = source_headers

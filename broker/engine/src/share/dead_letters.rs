@@ -66,7 +66,7 @@ pub(super) async fn run<H: ShareHost>(host: Rc<H>, queue: Rc<Queue<H::Disk>>) {
         // Force a state write before retrying, to detect an offset reset that has made the records available
         // again.
         let write = queue.update(&*host, SharePartition::force_write).unwrap_or(0);
-        queue.written.wait_until(|| queue.confirmed_write.get() >= write || queue.is_closed.get()).await;
+        queue.written.wait_until(|| queue.durable_write.get() >= write || queue.is_closed.get()).await;
     }
 }
 

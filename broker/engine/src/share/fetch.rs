@@ -29,9 +29,9 @@ use crate::node::share_sessions::Holder;
 /// skipped records is unbounded.
 const READS_MAX: usize = 64;
 /// How often a fetch that waits for `min_bytes` polls for released records.
-const MIN_BYTES_CHECK: Duration = Duration::from_millis(100);
+const MIN_BYTES_POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// How long a download from tiered storage may delay the other partitions of a fetch.
-const DOWNLOAD_WAIT: Duration = Duration::from_millis(100);
+const DOWNLOAD_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// The records that a fetch acquired from one partition.
 #[derive(Debug, Default)]
@@ -48,7 +48,7 @@ pub struct Delivery {
 #[derive(Debug)]
 pub struct ShareFetch {
     holder: Arc<Holder>,
-    demand: FetchBudget,
+    budget: FetchBudget,
     bytes_left: usize,
     /// The partitions with records or an error.
     pub results: Vec<(TopicIdPartition, Result<Delivery, ErrorCode>)>,
@@ -73,34 +73,34 @@ impl ShareFetch {
         batch_size: i32,
         max_bytes: usize,
     ) -> Self {
-        let demand = FetchBudget {
+        let budget = FetchBudget {
             holder: holder.id,
             records: records.into(),
             is_strict,
             batch_size: batch_size.into(),
             is_first: true,
         };
-        ShareFetch { holder, demand, bytes_left: max_bytes, results: Vec::new(), memory: Few::new() }
+        ShareFetch { holder, budget, bytes_left: max_bytes, results: Vec::new(), memory: Few::new() }
     }
 
     /// Returns whether the fetch has reached a limit or its session is closed.
     pub fn is_full(&self) -> bool {
-        self.demand.records <= 0 || self.bytes_left == 0 || self.holder.is_closed()
+        self.budget.records <= 0 || self.bytes_left == 0 || self.holder.is_closed()
     }
 
     /// Acquires records from this shard's partitions, in order.
     pub async fn acquire<H: ShareHost>(mut self, host: Rc<H>, partitions: Few<LeaderPartition>) -> Self {
-        for led in partitions {
+        for partition in partitions {
             let mut delivery = Delivery::default();
-            let outcome = match attach(&host, &self.holder, led) {
+            let outcome = match attach(&host, &self.holder, partition) {
                 Ok(queue) if queue.next_acquirable(0).is_some() => {
                     self.acquire_from(&*host, &queue, &mut delivery).await
                 }
                 other => other.map(drop),
             };
             match outcome {
-                _ if !delivery.acquired.is_empty() => self.results.push((led.id, Ok(delivery))),
-                Err(code) => self.results.push((led.id, Err(code))),
+                _ if !delivery.acquired.is_empty() => self.results.push((partition.id, Ok(delivery))),
+                Err(code) => self.results.push((partition.id, Err(code))),
                 Ok(()) => {}
             }
         }
@@ -113,7 +113,7 @@ impl ShareFetch {
         queue: &Queue<H::Disk>,
         delivery: &mut Delivery,
     ) -> Result<(), ErrorCode> {
-        if self.is_full() || !queue.admits(&self.holder) {
+        if self.is_full() || !queue.may_acquire(&self.holder) {
             return Ok(());
         }
         let _guard = queue.read_lock.lock().await;
@@ -122,7 +122,7 @@ impl ShareFetch {
         for _ in 0..READS_MAX {
             let Some(run) = queue.next_acquirable(from).filter(|_| !self.is_full()) else { break };
             let read = match self.read(host, queue, run).await {
-                Ok(Some(read)) if queue.refresh(host) && queue.admits(&self.holder) => read,
+                Ok(Some(read)) if queue.refresh(host) && queue.may_acquire(&self.holder) => read,
                 // Retention may have deleted the records. The update below skips them.
                 Ok(_) | Err(ReadError::OffsetOutOfRange { .. }) => break,
                 Err(error) => return Err(error.code()),
@@ -130,7 +130,7 @@ impl ShareFetch {
             from = read.outcome.next_offset.0;
             queue.last_read_was_empty.set(from == read.from);
             if let Some(core) = queue.core.borrow_mut().as_mut() {
-                self.offer(core, read, delivery, CoordinatorHost::<GroupCoordinator>::now(host));
+                self.acquire_batches(core, read, delivery, CoordinatorHost::<GroupCoordinator>::now(host));
             }
         }
         queue.update(host, |_| queue.handoff_until.set(None));
@@ -147,7 +147,7 @@ impl ShareFetch {
     ) -> Result<Option<Read>, ReadError> {
         let start = Offset(run.start);
         if queue.log.is_downloading(start)
-            && host.timeout(DOWNLOAD_WAIT, queue.log.wait_for_download(start)).await.is_none()
+            && host.timeout(DOWNLOAD_TIMEOUT, queue.log.wait_for_download(start)).await.is_none()
         {
             return Ok(None);
         }
@@ -161,7 +161,7 @@ impl ShareFetch {
             return Ok(None);
         };
         let (log, from, upper) =
-            (&queue.log, Offset(run.start), Offset(run.end.min(run.start + self.demand.records)));
+            (&queue.log, Offset(run.start), Offset(run.end.min(run.start + self.budget.records)));
         let expected = log.available_bytes(from, upper, self.bytes_left)?;
         let expected = expected.max(log.oversized_batch_bytes(from, self.bytes_left).await);
         let Some(mut memory) = reserve(expected.max(1)).await else { return Ok(None) };
@@ -169,7 +169,7 @@ impl ShareFetch {
         if outcome.bytes == 0 {
             outcome = log.read(from, Offset(end), 1, true).await?;
         }
-        if outcome.bytes > self.bytes_left && !self.demand.is_first
+        if outcome.bytes > self.bytes_left && !self.budget.is_first
             || outcome.bytes == 0 && log.is_remote(from)
         {
             return Ok(None);
@@ -187,7 +187,7 @@ impl ShareFetch {
         Ok(Some(Read { from: run.start, outcome, aborted, memory }))
     }
 
-    fn offer(&mut self, core: &mut SharePartition, read: Read, delivery: &mut Delivery, now: Now) {
+    fn acquire_batches(&mut self, core: &mut SharePartition, read: Read, delivery: &mut Delivery, now: Now) {
         let (Read { mut from, outcome, mut aborted, memory }, slices_before) = (read, delivery.slices.len());
         for slice in &outcome.slices {
             for batch in iter_batches(slice) {
@@ -206,7 +206,7 @@ impl ShareFetch {
                 core.skip(from..if is_skipped { offsets.end } else { offsets.start });
                 from = offsets.end;
                 let offered = Batch { offsets, timestamp_ms: batch.max_timestamp() };
-                if !is_skipped && core.acquire(&offered, &mut self.demand, &mut delivery.acquired, now) {
+                if !is_skipped && core.acquire(&offered, &mut self.budget, &mut delivery.acquired, now) {
                     self.bytes_left = self.bytes_left.saturating_sub(batch.size());
                     delivery.slices.push(slice.slice_ref(batch.bytes()));
                 }
@@ -221,9 +221,9 @@ impl ShareFetch {
 
 /// Loads a partition that a session has added. This resolves the `latest` offset reset strategy even if no
 /// fetch has capacity for the partition's records yet.
-pub fn preload<H: ShareHost>(host: &Rc<H>, holder: &Holder, led: LeaderPartition) {
+pub fn preload<H: ShareHost>(host: &Rc<H>, holder: &Holder, partition: LeaderPartition) {
     // A fetch reports the error.
-    let _ = attach(host, holder, led);
+    let _ = attach(host, holder, partition);
 }
 
 /// Waits until another pass over this shard's partitions may yield at least `min_bytes` of records, or an
@@ -237,9 +237,9 @@ pub async fn wait<H: ShareHost>(
     let signal = WakeSignal::new();
     while !holder.is_closed() {
         let mut bytes = 0;
-        for led in &partitions {
-            let Ok(queue) = attach(&host, &holder, *led) else { return };
-            if let Some(run) = queue.next_acquirable(0).filter(|_| queue.admits(&holder)) {
+        for partition in &partitions {
+            let Ok(queue) = attach(&host, &holder, *partition) else { return };
+            if let Some(run) = queue.next_acquirable(0).filter(|_| queue.may_acquire(&holder)) {
                 let end = queue.log.offsets().high_watermark;
                 bytes +=
                     queue.log.available_bytes(Offset(run.start), end, min_bytes).unwrap_or(min_bytes).max(1);
@@ -253,6 +253,6 @@ pub async fn wait<H: ShareHost>(
         if min_bytes <= 1 {
             return signal.wait().await;
         }
-        host.timeout(MIN_BYTES_CHECK, signal.wait()).await;
+        host.timeout(MIN_BYTES_POLL_INTERVAL, signal.wait()).await;
     }
 }

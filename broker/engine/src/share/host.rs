@@ -4,7 +4,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use broker_runtime::budget::Budget;
-use coord::security::Rules;
+use coord::security::AuthorizerConfig;
 
 use super::Queues;
 use crate::metadata::MetadataHost;
@@ -23,7 +23,7 @@ pub trait ShareHost: TransactionHost + MetadataHost {
     -> impl Future<Output = R>;
 
     /// Returns the authorizer's rules, or `None` if ACLs are not enforced.
-    fn acl_rules(&self) -> Option<Arc<Rules>>;
+    fn acl_rules(&self) -> Option<Arc<AuthorizerConfig>>;
 
     /// Checks a dead-letter topic's name against the broker's settings, and creates the topic if
     /// auto-creation is enabled.

@@ -140,14 +140,15 @@ async fn append_local<H: ShareHost>(
     id: TopicIdPartition,
     records: Bytes,
 ) -> Result<(), ErrorCode> {
-    let led = partitions::find_leader_partition(
+    let partition = partitions::find_leader_partition(
         host,
         partitions::find_topic(&host.image(), TopicName::Id(id.topic_id))?,
         id.partition.0,
     )?;
-    let rules = AppendOptions::replicated(TIMEOUT);
-    let append = Few::one(PartitionAppend { id, leader_epoch: led.leader_epoch, records, validation: None });
-    let results = host.call(led.owner, move |host| append_all(host, append, rules)).await;
+    let options = AppendOptions::replicated(TIMEOUT);
+    let append =
+        Few::one(PartitionAppend { id, leader_epoch: partition.leader_epoch, records, validation: None });
+    let results = host.call(partition.owner, move |host| append_all(host, append, options)).await;
     results.into_iter().try_for_each(|result| result.map(drop).map_err(|failure| failure.code))
 }
 

@@ -22,7 +22,7 @@ use crate::node::share_sessions::Holder;
 const QUEUE_BYTES: usize = 8 << 10;
 const HOLDER_BYTES: usize = 96;
 /// The limit on a queue's in-flight records while the shard's queues are at their memory limit.
-const UNFINISHED_WHEN_FULL: i64 = 100;
+const IN_FLIGHT_MAX_WHEN_FULL: i64 = 100;
 /// The time that a woken fetch has to acquire records before the next one is woken. Fetches are woken one at
 /// a time.
 const HANDOFF_MS: i64 = 5;
@@ -53,7 +53,7 @@ pub(super) struct Queue<D: Disk> {
     pub read_lock: tokio::sync::Mutex<()>,
     /// The number of the last durable state write. Kept outside `core`, because pending acknowledgements read
     /// it after the queue is closed.
-    pub confirmed_write: Cell<u64>,
+    pub durable_write: Cell<u64>,
     /// Notified when a write succeeds or the queue is closed.
     pub written: Notify,
     pub write_signal: WakeSignal,
@@ -81,7 +81,7 @@ impl<D: Disk> Queue<D> {
             waiters: RefCell::default(),
             handoff_until: Cell::default(),
             read_lock: tokio::sync::Mutex::default(),
-            confirmed_write: Cell::default(),
+            durable_write: Cell::default(),
             written: Notify::default(),
             write_signal: WakeSignal::default(),
             timer: WakeSignal::new(),
@@ -113,7 +113,7 @@ impl<D: Disk> Queue<D> {
                 .iter()
                 .zip(core.take_events())
                 .for_each(|(counter, count)| counter.add(count));
-            self.confirmed_write.set(core.durable_write());
+            self.durable_write.set(core.durable_write());
             if core.last_write() > core.durable_write() {
                 self.write_signal.wake();
             }
@@ -182,9 +182,9 @@ impl<D: Disk> Queue<D> {
     }
 
     /// Whether the session may acquire records.
-    pub(crate) fn admits(&self, holder: &Holder) -> bool {
+    pub(crate) fn may_acquire(&self, holder: &Holder) -> bool {
         let write = self.holders.borrow().get(&holder.id).copied();
-        !holder.is_closed() && write.is_some_and(|(_, write)| write <= self.confirmed_write.get())
+        !holder.is_closed() && write.is_some_and(|(_, write)| write <= self.durable_write.get())
     }
 
     pub(crate) fn add_holder(&self, host: &impl ShareHost, holder: &Holder) {
@@ -211,7 +211,7 @@ impl<D: Disk> Queue<D> {
         let mut config =
             ShareConfig::from_configs(host.image().group_configs(&self.group), host.groups().config());
         if host.queues().is_full() {
-            config.max_unfinished = config.max_unfinished.min(UNFINISHED_WHEN_FULL);
+            config.max_in_flight = config.max_in_flight.min(IN_FLIGHT_MAX_WHEN_FULL);
         }
         config
     }
@@ -231,8 +231,8 @@ impl<D: Disk> Queue<D> {
         if !is_leader || host.is_closing() {
             self.close(host);
         }
-        let basis = Some((image.next_offset(), host.queues().is_full()));
-        if self.configured_for.replace(basis) != basis {
+        let config_inputs = Some((image.next_offset(), host.queues().is_full()));
+        if self.configured_for.replace(config_inputs) != config_inputs {
             self.update(host, |core| core.set_config(self.config(host), host.now_ms()));
         }
         !self.is_closed.get()

@@ -104,13 +104,13 @@ impl<D: Disk> Queues<D> {
         }
         let groups = self.groups.borrow();
         let queues = || groups.values().flat_map(BTreeMap::values);
-        let unfinished: i64 = queues().filter_map(|queue| queue.inspect(|core| core.unfinished())).sum();
+        let in_flight: i64 = queues().filter_map(|queue| queue.inspect(|core| core.in_flight())).sum();
         for (name, help, value) in [
             ("broker_share_partitions", "Share partitions that are loaded.", queues().count() as f64),
             (
                 "broker_share_unfinished_records",
                 "Records that are locked, or wait for a retry or a dead letter.",
-                unfinished as f64,
+                in_flight as f64,
             ),
             (
                 "broker_share_memory_bytes",
@@ -127,10 +127,10 @@ impl<D: Disk> Queues<D> {
 pub(super) fn attach<H: ShareHost>(
     host: &Rc<H>,
     holder: &Holder,
-    led: LeaderPartition,
+    partition: LeaderPartition,
 ) -> Result<Rc<Queue<H::Disk>>, ErrorCode> {
     let queues = host.queues();
-    let queue = match queues.get(&holder.group, &led.id).filter(|queue| queue.refresh(&**host)) {
+    let queue = match queues.get(&holder.group, &partition.id).filter(|queue| queue.refresh(&**host)) {
         Some(queue) => queue,
         None if queues.is_full() => {
             queues.state_failures.increment();
@@ -141,14 +141,14 @@ pub(super) fn attach<H: ShareHost>(
             return Err(ErrorCode::UNKNOWN_SERVER_ERROR);
         }
         None => {
-            let log = host.store().partition(&led.id).ok_or(ErrorCode::NOT_LEADER_OR_FOLLOWER)?;
-            let queue = Rc::new(Queue::new(Arc::clone(&holder.group), log, led.leader_epoch));
+            let log = host.store().partition(&partition.id).ok_or(ErrorCode::NOT_LEADER_OR_FOLLOWER)?;
+            let queue = Rc::new(Queue::new(Arc::clone(&holder.group), log, partition.leader_epoch));
             queues
                 .groups
                 .borrow_mut()
                 .entry(Arc::clone(&holder.group))
                 .or_default()
-                .insert(led.id, Rc::clone(&queue));
+                .insert(partition.id, Rc::clone(&queue));
             if !queue.refresh(&**host) {
                 return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER);
             }

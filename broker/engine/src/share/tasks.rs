@@ -155,7 +155,7 @@ async fn run_timers<H: ShareHost>(host: Rc<H>, queue: Rc<Queue<H::Disk>>) {
             }
             !queue.has_holders()
                 && core.last_write() == core.durable_write()
-                && (core.unfinished() == 0 || host.queues().is_full())
+                && (core.in_flight() == 0 || host.queues().is_full())
         });
         if is_unused == Some(true) {
             return queue.close(&*host);

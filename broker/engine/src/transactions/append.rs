@@ -30,9 +30,9 @@ pub fn append_all<H: TransactionHost>(
     host: &Rc<H>,
     client: &TransactionalClient,
     appends: Few<PartitionAppend>,
-    rules: AppendOptions,
+    options: AppendOptions,
 ) -> impl Future<Output = Few<AppendResult>> + use<H> {
-    let results = appends.into_iter().map(|append| append_one(host, client, append, rules));
+    let results = appends.into_iter().map(|append| append_one(host, client, append, options));
     let results: Vec<_> = results.collect();
     async move { join_all(results).await.into_iter().flatten().collect() }
 }
@@ -41,7 +41,7 @@ fn append_one<H: TransactionHost>(
     host: &Rc<H>,
     client: &TransactionalClient,
     append: PartitionAppend,
-    rules: AppendOptions,
+    options: AppendOptions,
 ) -> impl Future<Output = Few<AppendResult>> + use<H> {
     let batch = BatchView::parse(&append.records).ok().filter(BatchView::is_transactional);
     let header = batch.map(|batch| {
@@ -49,29 +49,29 @@ fn append_one<H: TransactionHost>(
     });
     // Corrupt and non-transactional batches take the normal path, which validates them.
     let Some((producer, sequence)) = header else {
-        return Either::Left(append::append_all(host, Few::one(append), rules));
+        return Either::Left(append::append_all(host, Few::one(append), options));
     };
     let request = AdmissionRequest {
         transactional_id: client.transactional_id.clone(),
         producer,
-        version: rules.transaction_version,
+        version: options.transaction_version,
         partition: append.id,
     };
     let not_in_transaction = client.not_in_transaction;
     let started = admission::run(host, request, move |host, verdict| {
         let key = (append.id, producer);
         let lowest_sequences = &host.transactions().lowest_sequences;
-        let may_start_anywhere = rules.transaction_version < EPOCH_PER_TRANSACTION
+        let accepts_any_sequence = options.transaction_version < EPOCH_PER_TRANSACTION
             && !matches!(verdict, Err(AdmissionError::Fenced(_)))
             && !has_producer_state(&**host, key);
-        let lowest = match may_start_anywhere {
+        let lowest = match accepts_any_sequence {
             true => lowest_sequences.borrow_mut().observe(key, sequence, host.now_ms()),
             false => sequence,
         };
         let failure = match verdict {
             Ok(()) if sequence == lowest => {
-                let appended = append::append_now(host, &[append], rules);
-                if may_start_anywhere && has_producer_state(&**host, key) {
+                let appended = append::append_now(host, &[append], options);
+                if accepts_any_sequence && has_producer_state(&**host, key) {
                     lowest_sequences.borrow_mut().remove(key);
                 }
                 return Either::Left(appended);

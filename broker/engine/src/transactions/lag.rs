@@ -100,7 +100,7 @@ pub async fn high_watermarks<H: TransactionHost>(
 
 /// Counts the records below the log start offset that this shard's share groups have neither acknowledged nor
 /// archived. A group skips them only when it fetches.
-pub async fn deleted_unfinished<H: TransactionHost>(host: &Rc<H>) -> Lags {
+pub async fn deleted_unconsumed<H: TransactionHost>(host: &Rc<H>) -> Lags {
     let for_each_state = |visit: &mut dyn FnMut(&str, TopicIdPartition, &ShareState)| {
         for partition in <H as CoordinatorHost<GroupCoordinator>>::coordinators(host).partitions() {
             partition.inspect(|coordinator| {
@@ -132,11 +132,11 @@ async fn list_offsets<H: TransactionHost>(
 ) -> PartitionOffsets {
     let mut local = Vec::new();
     let mut by_leader: BTreeMap<BrokerId, Vec<TopicIdPartition>> = BTreeMap::new();
-    let (image, me) = (host.image(), host.broker_id());
+    let (image, broker_id) = (host.image(), host.broker_id());
     for id in partitions {
         let topic = image.topic_by_id(id.topic_id);
         let Some(partition) = topic.and_then(|topic| topic.partition(id.partition)) else { continue };
-        match partition.leader == me || partition.in_sync_replicas.contains(&me) {
+        match partition.leader == broker_id || partition.in_sync_replicas.contains(&broker_id) {
             true => local.push(id),
             false => by_leader.entry(partition.leader).or_default().push(id),
         }
@@ -147,10 +147,10 @@ async fn list_offsets<H: TransactionHost>(
             .await
             .unwrap_or_default()
     });
-    let (mut ends, remote_offsets) =
+    let (mut offsets, remote_offsets) =
         join(list_local_offsets(host, local, timestamp), join_all(requests)).await;
-    ends.extend(remote_offsets.into_iter().flatten());
-    ends
+    offsets.extend(remote_offsets.into_iter().flatten());
+    offsets
 }
 
 /// Like `list_offsets`, for this broker's replicas.
@@ -166,14 +166,14 @@ async fn list_local_offsets<H: TransactionHost>(
     let calls = by_owner.into_iter().map(|(owner, partitions)| {
         host.call(owner, move |host| {
             let store = host.store();
-            let end = |id: TopicIdPartition| {
+            let offset_of = |id: TopicIdPartition| {
                 let offsets = store.partition(&id)?.offsets();
                 Some((
                     id,
                     if timestamp == EARLIEST { offsets.log_start_offset.0 } else { offsets.high_watermark.0 },
                 ))
             };
-            std::future::ready(partitions.into_iter().filter_map(end).collect::<Vec<_>>())
+            std::future::ready(partitions.into_iter().filter_map(offset_of).collect::<Vec<_>>())
         })
     });
     join_all(calls).await.into_iter().flatten().collect()
@@ -207,19 +207,19 @@ async fn list_remote_offsets<H: TransactionHost>(
     drop(image);
     let pending =
         peers::send_request(host, leader, &request, VERSION, |response: ListOffsetsResponse<'_>| {
-            let mut ends = PartitionOffsets::default();
+            let mut offsets = PartitionOffsets::default();
             for topic in &response.topics {
                 let Some(topic_id) = ids.get(&*topic.name) else { continue };
                 let succeeded =
                     topic.partitions.iter().filter(|partition| partition.error_code == ErrorCode::NONE.0);
-                ends.extend(succeeded.map(|partition| {
+                offsets.extend(succeeded.map(|partition| {
                     (
                         TopicIdPartition::new(*topic_id, PartitionId(partition.partition_index)),
                         partition.offset,
                     )
                 }));
             }
-            ends
+            offsets
         });
     // The node may be unreachable or run an older release.
     pending.await.unwrap_or_default()
@@ -246,15 +246,15 @@ pub async fn handle<'q, H: TransactionHost>(
     };
     let first = request.topics.iter().flat_map(|topic| &topic.partitions).next();
     let timestamp = first.map_or(LATEST, |partition| partition.timestamp);
-    let ends = list_local_offsets(host, ids.iter().flatten().copied().collect(), timestamp).await;
-    let mut ends = ids.into_iter().map(|id| ends.get(&id?).copied());
+    let offsets = list_local_offsets(host, ids.iter().flatten().copied().collect(), timestamp).await;
+    let mut offsets = ids.into_iter().map(|id| offsets.get(&id?).copied());
     let topics = request.topics.iter().map(|topic| {
-        let partitions = topic.partitions.iter().zip(&mut ends).map(|(partition, end)| {
-            let error = if end.is_some() { ErrorCode::NONE } else { ErrorCode::NOT_LEADER_OR_FOLLOWER };
+        let partitions = topic.partitions.iter().zip(&mut offsets).map(|(partition, offset)| {
+            let error = if offset.is_some() { ErrorCode::NONE } else { ErrorCode::NOT_LEADER_OR_FOLLOWER };
             ListOffsetsPartitionResponse {
                 partition_index: partition.partition_index,
                 error_code: error.0,
-                offset: end.unwrap_or(-1),
+                offset: offset.unwrap_or(-1),
                 ..Default::default()
             }
         });

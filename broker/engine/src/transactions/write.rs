@@ -118,11 +118,11 @@ fn route<H: TransactionHost>(
                 Source::Coordinator => Err(ErrorCode::NONE),
             };
             for index in &topic.partition_indexes {
-                let led = found.and_then(|topic| find_leader_partition(host, topic, *index));
-                if let Ok(partition) = led {
+                let leader_partition = found.and_then(|topic| find_leader_partition(host, topic, *index));
+                if let Ok(partition) = leader_partition {
                     appends.push((partition.owner, (codes.len(), MarkerAppend::new(marker, partition))));
                 }
-                codes.push(led.err().unwrap_or(ErrorCode::UNKNOWN_SERVER_ERROR));
+                codes.push(leader_partition.err().unwrap_or(ErrorCode::UNKNOWN_SERVER_ERROR));
             }
         }
     }

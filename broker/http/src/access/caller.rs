@@ -63,7 +63,7 @@ impl Caller {
     /// Whether ACLs allow the operation. Denials are not logged, so this is suitable for filtering lists.
     pub fn may(&self, operation: Operation, resource_type: ResourceType, name: &str) -> bool {
         self.policy.as_ref().is_none_or(|policy| {
-            policy.authority(&self.session).allows_unaudited(operation, resource_type, name)
+            policy.authorizer(&self.session).allows_unaudited(operation, resource_type, name)
         })
     }
 
@@ -89,7 +89,7 @@ impl Caller {
         resource_type: ResourceType,
         name: &str,
     ) -> Result<(), Response> {
-        let authority = self.policy.as_ref().map(|policy| policy.authority(&self.session));
+        let authority = self.policy.as_ref().map(|policy| policy.authorizer(&self.session));
         if authority
             .is_none_or(|authority| authority.allows(self.port.client_id(), operation, resource_type, name))
         {

@@ -56,7 +56,7 @@ impl<S: HasMesh> MeshHandle<S> {
             queue,
             Box::new(move |state: &Rc<S>| {
                 // The shard watchdog counts the call as work until the response is sent.
-                let work = state.mesh().pulse().begin_work();
+                let work = state.mesh().progress_signal().begin_work();
                 run_eagerly(boxed(f, state), send_to(sender, work));
             }),
         );

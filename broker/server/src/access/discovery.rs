@@ -19,7 +19,7 @@ use bytes::Bytes;
 use coord::config::ConfigResourceType;
 use coord::metadata::decide::SECURITY_VERSION;
 use coord::metadata::{BrokerRegistration, Decision, MetadataImage};
-use coord::security::{Rules, UserLine};
+use coord::security::{AuthorizerConfig, UserLine};
 use coord::types::BrokerId;
 use protocol::frame::{decode_response, encode_request};
 use protocol::messages::describe_configs::{DescribeConfigsResource, DescribeConfigsResourceResult};
@@ -72,7 +72,8 @@ pub async fn run(shard: Rc<Shard>) {
         let mut missing =
             if shard.metadata.is_active() { unrecorded_brokers(&shard.image()) } else { Vec::new() };
         missing.retain(|registration| !retry_at.contains_key(registration));
-        let outcomes = join_all(missing.iter().map(|(broker, epoch)| record(&shard, *broker, *epoch))).await;
+        let outcomes =
+            join_all(missing.iter().map(|(broker, epoch)| record_settings(&shard, *broker, *epoch))).await;
         for ((broker, epoch), outcome) in missing.into_iter().zip(outcomes) {
             if let Err(error) = outcome {
                 broker_log::info!(
@@ -89,7 +90,7 @@ pub async fn run(shard: Rc<Shard>) {
 
 /// Returns the authorizer rules for a forwarded request. They are the sender's, so that the result does not
 /// depend on which controller is active. Runs on shard 0.
-pub async fn sender_rules(shard: &Rc<Shard>, sender: BrokerId) -> Option<Rules> {
+pub async fn sender_rules(shard: &Rc<Shard>, sender: BrokerId) -> Option<AuthorizerConfig> {
     let recorded = RecordedSettings::current(&shard.image(), sender);
     let settings = match recorded {
         Some(settings) => Some(settings),
@@ -141,7 +142,7 @@ fn needs_record(image: &MetadataImage, broker: &BrokerRegistration) -> bool {
         && RecordedSettings::current(image, broker.id).is_none()
 }
 
-async fn record(shard: &Rc<Shard>, broker: BrokerId, broker_epoch: i64) -> Result<(), String> {
+async fn record_settings(shard: &Rc<Shard>, broker: BrokerId, broker_epoch: i64) -> Result<(), String> {
     let NodeSecurity { authorizer, bootstrap_users } = fetch(shard, broker).await?;
     let users = UserLine::parse_all(&bootstrap_users.join("\n"))?;
     if !users.is_empty() {
@@ -178,7 +179,7 @@ async fn fetch(shard: &Rc<Shard>, node: BrokerId) -> Result<NodeSecurity, String
 
 /// The settings of a broker of an older release, which enforces ACLs by its own configuration only.
 async fn describe_settings(shard: &Rc<Shard>, broker: BrokerId) -> Result<AuthorizerSettings, String> {
-    let no_acls = DescribeAclsRequest {
+    let probe_request = DescribeAclsRequest {
         resource_type_filter: ANY,
         resource_name_filter: Some("".into()),
         pattern_type_filter: ANY,
@@ -186,7 +187,8 @@ async fn describe_settings(shard: &Rc<Shard>, broker: BrokerId) -> Result<Author
         permission_type: ANY,
         ..Default::default()
     };
-    let error = call(shard, broker, &no_acls, DESCRIBE_ACLS_VERSION, |response| response.error_code).await?;
+    let error =
+        call(shard, broker, &probe_request, DESCRIBE_ACLS_VERSION, |response| response.error_code).await?;
     let resource = DescribeConfigsResource {
         resource_type: ConfigResourceType::Broker.wire(),
         resource_name: broker.to_string().into(),

@@ -10,7 +10,7 @@ use broker_config::ClientListener;
 use broker_config::settings::security::ClientAuth;
 use broker_runtime::clock::wall_clock_ms;
 use coord::metadata::SecurityImage;
-use coord::security::{Principal, Rules};
+use coord::security::{AuthorizerConfig, Principal};
 use futures::FutureExt;
 use futures::future::LocalBoxFuture;
 use kafka_tls::subject::{Subject, expires_at_s};
@@ -25,7 +25,7 @@ pub struct Policy {
     /// Users, ACLs and quotas.
     pub security: Arc<SecurityImage>,
     /// `None` if ACLs are not enforced.
-    pub rules: Option<Arc<Rules>>,
+    pub rules: Option<Arc<AuthorizerConfig>>,
     /// Whether clients must send a password or a token.
     pub requires_login: bool,
     /// Whether clients must have a certificate.
@@ -38,7 +38,7 @@ pub struct Policy {
     pub allows_cleartext: bool,
     listener: Arc<str>,
     /// This node's `super.users`, for when ACLs are not enforced.
-    local_rules: Rules,
+    local_rules: AuthorizerConfig,
 }
 
 fn listener(shard: &Shard) -> &ClientListener {
@@ -58,9 +58,9 @@ impl Policy {
         Policy {
             security: Arc::clone(shard.image().security()),
             rules: live.authorizer.clone(),
-            local_rules: Rules {
+            local_rules: AuthorizerConfig {
                 super_users: shard.config().super_users.0.iter().cloned().collect(),
-                ..Rules::default()
+                ..AuthorizerConfig::default()
             },
             requires_login: protocol.has_sasl(),
             requires_certificate: protocol.has_tls() && settings.ssl_client_auth == ClientAuth::Required,
@@ -90,7 +90,7 @@ impl Policy {
     }
 
     /// The authorizer for a session.
-    pub fn authority<'a>(&'a self, session: &'a Session) -> SessionAuthorizer<'a> {
+    pub fn authorizer<'a>(&'a self, session: &'a Session) -> SessionAuthorizer<'a> {
         SessionAuthorizer { rules: self.rules.as_ref(), acls: &self.security.acls, session }
     }
 }
@@ -120,7 +120,7 @@ pub struct AuthenticatedUser {
 /// Whether a certificate in DER has expired. TLS does not check that for an open connection or a resumed
 /// session.
 pub fn has_expired(certificate: &[u8]) -> bool {
-    expires_at_s(certificate).is_some_and(|ends_s| ends_s < wall_clock_ms().0 / 1000)
+    expires_at_s(certificate).is_some_and(|not_after_s| not_after_s < wall_clock_ms().0 / 1000)
 }
 
 /// Verifies a credential, and writes the outcome to the audit log.

@@ -105,7 +105,7 @@ pub fn record_auth_failure(shard: &Shard, connection: &Connection, mechanism: &s
 /// Returns the session of a connection, or `None` if it is unauthenticated. Without SASL, the first call
 /// creates the session.
 pub fn session(shard: &Shard, connection: &Connection) -> Option<Arc<Session>> {
-    let mut login = connection.login.borrow_mut();
+    let mut login = connection.auth_state.borrow_mut();
     if let Some(session) = &login.session {
         return Some(Arc::clone(session));
     }
@@ -133,7 +133,7 @@ pub(super) fn certificate_principal(subject: &Subject, mapping: &SubjectMapping)
 /// Explains why a connection that sent an ordinary request has no session. A certificate that maps to no
 /// valid principal is recorded as a failed authentication.
 pub fn unauthenticated_reason(shard: &Shard, connection: &Connection) -> String {
-    match &connection.login.borrow().subject {
+    match &connection.auth_state.borrow().subject {
         Some(subject) if !listener(shard, connection).protocol.has_sasl() => {
             let reason = match certificate_principal(subject, &shard.live_config().subject_mapping) {
                 None => format!("no rule in ssl.principal.mapping.rules matches {}", subject.name),
@@ -178,7 +178,7 @@ pub fn mechanisms(shard: &Shard, connection: &Connection) -> Vec<&'static str> {
 /// # Errors
 /// The error code to send before closing the connection.
 pub fn begin(shard: &Shard, connection: &Connection, mechanism: &str, is_raw: bool) -> Result<(), ErrorCode> {
-    let is_reauthentication = connection.login.borrow().session.is_some();
+    let is_reauthentication = connection.auth_state.borrow().session.is_some();
     if !listener(shard, connection).protocol.has_sasl() || (is_reauthentication && is_raw) {
         return Err(ErrorCode::ILLEGAL_SASL_STATE);
     }
@@ -194,14 +194,14 @@ pub fn begin(shard: &Shard, connection: &Connection, mechanism: &str, is_raw: bo
         }
         None => MechanismState::Plain,
     };
-    connection.login.borrow_mut().exchange =
+    connection.auth_state.borrow_mut().exchange =
         Some(SaslExchange { mechanism, state: method, token: None, is_raw });
     Ok(())
 }
 
 /// Whether a connection has logged in as a SCRAM user who no longer exists.
 pub(crate) fn is_user_deleted(shard: &Shard, connection: &Connection) -> bool {
-    let login = connection.login.borrow();
+    let login = connection.auth_state.borrow();
     let (Some(session), Some(mechanism)) = (&login.session, login.mechanism) else { return false };
     let has_configured_users =
         !shard.live_config().listeners[usize::from(connection.listener.0)].sasl_jaas_config.0.is_empty();
@@ -212,7 +212,7 @@ pub(crate) fn is_user_deleted(shard: &Shard, connection: &Connection) -> bool {
 
 /// Whether the next frame is a raw SASL message without a request header, as after SaslHandshake v0.
 pub fn awaits_raw_message(connection: &Connection) -> bool {
-    connection.login.borrow().exchange.as_ref().is_some_and(|exchange| exchange.is_raw)
+    connection.auth_state.borrow().exchange.as_ref().is_some_and(|exchange| exchange.is_raw)
 }
 
 /// Processes the next client message of a SASL exchange.
@@ -225,7 +225,7 @@ pub async fn step(
     connection: &Rc<Connection>,
     message: &[u8],
 ) -> Result<SaslReply, ErrorCode> {
-    let exchange = connection.login.borrow_mut().exchange.take();
+    let exchange = connection.auth_state.borrow_mut().exchange.take();
     let Some(mut exchange) = exchange else { return Err(ErrorCode::ILLEGAL_SASL_STATE) };
     let mechanism = exchange.mechanism;
     let mut expires_ms = None;
@@ -245,7 +245,7 @@ pub async fn step(
         MechanismState::Kerberos(kerberos) => {
             match kerberos::step(&shard.background, kerberos, message).await {
                 Ok(kafka_kerberos::Step::Challenge(message)) => {
-                    connection.login.borrow_mut().exchange = Some(exchange);
+                    connection.auth_state.borrow_mut().exchange = Some(exchange);
                     return Ok(SaslReply { message, lifetime_ms: 0 });
                 }
                 Ok(kafka_kerberos::Step::Done { principal, user }) => {
@@ -269,7 +269,7 @@ pub async fn step(
     };
     let failure = match outcome {
         Ok(Step::Challenge(message)) => {
-            connection.login.borrow_mut().exchange = Some(exchange);
+            connection.auth_state.borrow_mut().exchange = Some(exchange);
             return Ok(SaslReply { message: message.into_bytes(), lifetime_ms: 0 });
         }
         Ok(Step::Done { user, message }) => {
@@ -301,7 +301,7 @@ fn establish_session(shard: &Shard, connection: &Connection, identity: Identity)
     if is_too_long(&principal) {
         return Err(format!("the user name is longer than {NAMES_BYTES_MAX} bytes"));
     }
-    let mut login = connection.login.borrow_mut();
+    let mut login = connection.auth_state.borrow_mut();
     if let Some(previous) = &login.session
         && (previous.principal != principal || login.mechanism != Some(mechanism))
     {

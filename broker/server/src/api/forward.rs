@@ -154,7 +154,7 @@ fn may_create_token(call: &Call) -> Result<bool, FatalRequestError> {
 async fn forward<'q, Q: Request<'q>>(
     call: &Call,
     rewritten: Option<(&Q, i16)>,
-    complete: impl for<'r> FnOnce(&mut Q::Response<'r>),
+    amend_response: impl for<'r> FnOnce(&mut Q::Response<'r>),
 ) -> ForwardResult {
     let name = call.key.name();
     let frame = match rewritten {
@@ -176,7 +176,7 @@ async fn forward<'q, Q: Request<'q>>(
     let (_, mut response) = decode_response::<Q::Response<'_>>(body, call.version).map_err(|error| {
         FatalRequestError::new(format!("invalid {name} response from the active controller: {error}"))
     })?;
-    complete(&mut response);
+    amend_response(&mut response);
     call.pause(response.throttle_time_ms());
     call.respond(&response).map(Some)
 }

@@ -63,7 +63,7 @@ pub(super) struct Router {
 
 /// Receives the responses and events of all clusters.
 struct Client {
-    front: Rc<ZnodeConnection>,
+    connection: Rc<ZnodeConnection>,
     /// The other clusters' chroots to add to the response of the outstanding request.
     mounts: RefCell<Option<Mounts>>,
 }
@@ -71,7 +71,7 @@ struct Client {
 impl Client {
     fn deliver(&self, mut delivery: Delivery) {
         self.mounts.borrow_mut().take_if(|mounts| mounts.patch(&mut delivery));
-        self.front.enqueue(delivery);
+        self.connection.enqueue(delivery);
     }
 }
 
@@ -81,7 +81,7 @@ impl Router {
         directory: &Path,
         own_chroot: &str,
         connect_request: &[u8],
-        front: &Rc<ZnodeConnection>,
+        connection: &Rc<ZnodeConnection>,
     ) -> Option<Router> {
         let running = fs::read_dir(directory).ok()?.filter_map(|entry| {
             let path = entry.ok()?.path();
@@ -96,7 +96,7 @@ impl Router {
             ports,
             sessions: BTreeMap::new(),
             preamble: connect_request.to_vec(),
-            client: Rc::new(Client { front: Rc::clone(front), mounts: RefCell::default() }),
+            client: Rc::new(Client { connection: Rc::clone(connection), mounts: RefCell::default() }),
         })
     }
 
@@ -115,8 +115,8 @@ impl Router {
         let rejection = self.rejection(xid, &request);
         let target = match request {
             _ if rejection.is_some() => None,
-            Request::GetEphemerals { prefix } => self.owner(prefix),
-            _ => request.path().and_then(|path| self.owner(path)),
+            Request::GetEphemerals { prefix } => self.owner_port(prefix),
+            _ => request.path().and_then(|path| self.owner_port(path)),
         };
         self.client.mounts.replace(Mounts::for_request(xid, &request, |path| self.mounts_below(path)));
         // Clients send no pings while they are busy, but all their sessions must stay alive.
@@ -136,7 +136,7 @@ impl Router {
             runtime::spawn(relay_responses(Rc::clone(&stream), Rc::clone(&self.client)));
             self.sessions.insert(port, stream);
         }
-        self.client.front.pending_requests.update(|count| count + usize::from(target.is_some()));
+        self.client.connection.pending_requests.update(|count| count + usize::from(target.is_some()));
         for (port, stream) in &self.sessions {
             send(stream, if target == Some(*port) { frame } else { &broadcast }.clone()).await?;
         }
@@ -146,13 +146,13 @@ impl Router {
     }
 
     /// Returns the private port of the cluster that owns `path`, or `None` for this cluster.
-    fn owner(&self, path: &str) -> Option<u16> {
+    fn owner_port(&self, path: &str) -> Option<u16> {
         self.ports.iter().rfind(|(chroot, _)| path::is_within(path, chroot)).and_then(|(_, port)| *port)
     }
 
     /// The children of `parent` that lead to the chroot of a cluster other than the one that owns `parent`.
     fn mounts_below(&self, parent: &str) -> Vec<String> {
-        let others = self.ports.iter().filter(|(_, port)| **port != self.owner(parent));
+        let others = self.ports.iter().filter(|(_, port)| **port != self.owner_port(parent));
         let steps = others.flat_map(|(chroot, _)| path::ancestors(chroot).filter_map(path::split));
         let names: BTreeSet<_> =
             steps.filter_map(|(ancestor, name)| (ancestor == parent).then_some(name)).collect();
@@ -163,7 +163,8 @@ impl Router {
     fn rejection(&self, xid: i32, request: &Request<'_>) -> Option<Vec<u8>> {
         let (Request::Multi(ops) | Request::MultiRead(ops)) = request else { return None };
         let first = ops.first()?.path();
-        let failed_index = ops.iter().map(Op::path).position(|path| self.owner(path) != self.owner(first))?;
+        let failed_index =
+            ops.iter().map(Op::path).position(|path| self.owner_port(path) != self.owner_port(first))?;
         broker_log::warn!(
             first,
             other = ops[failed_index].path(),
@@ -233,7 +234,7 @@ async fn relay_responses(stream: Rc<RefCell<TcpStream>>, client: Rc<Client>) {
             }
         }
     }
-    client.front.close();
+    client.connection.close();
 }
 
 async fn next_frame(stream: &RefCell<TcpStream>, buffer: &mut Vec<u8>) -> Option<Vec<u8>> {

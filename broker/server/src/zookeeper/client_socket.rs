@@ -22,7 +22,7 @@ const ENCRYPTED_BYTES_MAX: usize = 1 << 20;
 /// A client's socket and TLS state, shared by the receive and send tasks.
 pub(super) struct ClientSocket {
     pub stream: Rc<RefCell<TcpStream>>,
-    pub front: Rc<ZnodeConnection>,
+    pub connection: Rc<ZnodeConnection>,
     tls: Option<RefCell<Box<Tls>>>,
     /// TLS records that have not been written to the socket yet.
     encrypted: RefCell<SendQueue>,
@@ -31,10 +31,10 @@ pub(super) struct ClientSocket {
 impl ClientSocket {
     pub(crate) fn new(
         stream: Rc<RefCell<TcpStream>>,
-        front: Rc<ZnodeConnection>,
+        connection: Rc<ZnodeConnection>,
         tls: Option<Box<Tls>>,
     ) -> ClientSocket {
-        ClientSocket { stream, front, tls: tls.map(RefCell::new), encrypted: RefCell::default() }
+        ClientSocket { stream, connection, tls: tls.map(RefCell::new), encrypted: RefCell::default() }
     }
 
     /// The client's verified certificate.
@@ -65,7 +65,7 @@ impl ClientSocket {
     fn queue(&self, records: Vec<u8>) {
         if !records.is_empty() {
             self.encrypted.borrow_mut().push([Bytes::from(records)]);
-            self.front.send_signal.wake();
+            self.connection.send_signal.wake();
         }
     }
 
@@ -75,12 +75,12 @@ impl ClientSocket {
     }
 
     pub(crate) fn has_unsent(&self) -> bool {
-        self.front.outgoing.borrow().bytes() + self.encrypted.borrow().bytes() > 0
+        self.connection.outgoing.borrow().bytes() + self.encrypted.borrow().bytes() > 0
     }
 
     /// Writes some of the queued data.
     pub(crate) fn poll_send(&self, cx: &mut Context<'_>) -> Poll<io::Result<usize>> {
-        let (mut plain, mut stream) = (self.front.outgoing.borrow_mut(), self.stream.borrow_mut());
+        let (mut plain, mut stream) = (self.connection.outgoing.borrow_mut(), self.stream.borrow_mut());
         let Some(tls) = &self.tls else { return plain.poll_send_copied(&mut stream, usize::MAX, cx) };
         let mut encrypted = self.encrypted.borrow_mut();
         if encrypted.bytes() == 0 {

@@ -86,10 +86,10 @@ impl Upstream {
     }
 
     /// Forwards a connection's event to the tree.
-    pub(crate) fn send(&self, shard: &Rc<Shard>, connection: ConnectionId, incoming: ConnectionEvent) {
+    pub(crate) fn send(&self, shard: &Rc<Shard>, connection: ConnectionId, event: ConnectionEvent) {
         match self {
-            Upstream::Shard(owner) => shard.send_to_znode_tree(*owner, connection, incoming),
-            Upstream::Node(relay_link) => relay_link.send(connection, incoming),
+            Upstream::Shard(owner) => shard.send_to_znode_tree(*owner, connection, event),
+            Upstream::Node(relay_link) => relay_link.send(connection, event),
         }
     }
 }
@@ -105,9 +105,9 @@ pub(crate) async fn serve(shard: Rc<Shard>, stream: TcpStream, peer: SocketAddr,
     let id = shard.znodes.connections.next_id(shard.id);
     let (stream, buffers) = (Rc::new(RefCell::new(stream)), &shard.znodes.connections.buffers);
     buffers.set_limit(shard.znodes.settings.memory_bytes / shard.shard_count());
-    let front = ZnodeConnection::new(id, Rc::clone(&stream), buffers);
-    let client = Rc::new(ClientSocket::new(stream, Rc::clone(&front), tls));
-    shard.znodes.connections.register(id, Sink::Socket(Rc::clone(&front)));
+    let connection = ZnodeConnection::new(id, Rc::clone(&stream), buffers);
+    let client = Rc::new(ClientSocket::new(stream, Rc::clone(&connection), tls));
+    shard.znodes.connections.register(id, Sink::Socket(Rc::clone(&connection)));
     // A client that stalls for the maximum session timeout has lost its session anyway.
     let send_timeout = Duration::from_millis(negotiated_timeout_ms(&shard, i32::MAX));
     runtime::spawn(send_loop(Rc::clone(&client), send_timeout));
@@ -127,23 +127,23 @@ pub(crate) async fn serve(shard: Rc<Shard>, stream: TcpStream, peer: SocketAddr,
         filter.close();
     }
     shard.znodes.connections.unregister(id);
-    front.close();
+    connection.close();
     // The connection counts against the per-address limit until its send queue is empty.
-    while front.outgoing.borrow().bytes() > 0 {
-        front.capacity_signal.wait().await;
+    while connection.outgoing.borrow().bytes() > 0 {
+        connection.capacity_signal.wait().await;
     }
 }
 
 /// Writes queued responses and events until the connection ends.
 async fn send_loop(client: Rc<ClientSocket>, timeout: Duration) {
-    let (front, mut is_closing) = (&client.front, false);
+    let (connection, mut is_closing) = (&client.connection, false);
     loop {
         while client.has_unsent() {
             if !matches!(runtime::timeout(timeout, poll_fn(|cx| client.poll_send(cx))).await, Some(Ok(_))) {
-                return front.abort();
+                return connection.abort();
             }
-            front.update_memory_usage();
-            front.capacity_signal.wake();
+            connection.update_memory_usage();
+            connection.capacity_signal.wake();
         }
         if is_closing {
             // Half-close, so that sent data is still delivered, and give the client a limited time to close
@@ -152,8 +152,8 @@ async fn send_loop(client: Rc<ClientSocket>, timeout: Duration) {
             runtime::sleep(CLOSE_LINGER).await;
             return socket::shutdown(&*client.stream.borrow());
         }
-        is_closing = front.is_closing.get();
-        if is_closing { client.close_session() } else { front.send_signal.wait().await }
+        is_closing = connection.is_closing.get();
+        if is_closing { client.close_session() } else { connection.send_signal.wait().await }
     }
 }
 
@@ -165,7 +165,7 @@ async fn receive_loop(
     is_private: bool,
     filter: &mut Option<RequestFilter>,
 ) -> Result<(), CloseReason> {
-    let front = &client.front;
+    let connection = &client.connection;
     let mut buffer: Vec<u8> = Vec::new();
     let accepted_at = Instant::now();
     let first = runtime::timeout(HANDSHAKE_TIMEOUT, async {
@@ -176,11 +176,11 @@ async fn receive_loop(
     });
     first.await.ok_or(CloseReason::TimedOut)??;
     if let Some(word) = buffer.first_chunk().and_then(|first| Word::parse(*first)) {
-        words::handle(shard, id, front, word).await;
+        words::handle(shard, id, connection, word).await;
         // `echo ruok | nc` closes its side before the response is ready.
         let responded = runtime::timeout(WORD_TIMEOUT, async {
-            while !front.is_closing.get() {
-                front.capacity_signal.wait().await;
+            while !connection.is_closing.get() {
+                connection.capacity_signal.wait().await;
             }
         });
         responded.await.ok_or(CloseReason::NoLeader)?;
@@ -188,14 +188,14 @@ async fn receive_loop(
     }
     let frame_bytes_max = shard.config().zookeeper_frame_bytes_max;
     loop {
-        if front.is_closing.get() {
+        if connection.is_closing.get() {
             buffer = Vec::new();
             return drain(client, &mut buffer).await;
         }
         let complete = complete_frames(&buffer, frame_bytes_max)?;
         if complete.bytes == 0 {
-            front.partial_bytes.set(buffer.len());
-            front.update_memory_usage();
+            connection.partial_bytes.set(buffer.len());
+            connection.update_memory_usage();
             let received = receive(client, &mut buffer);
             match filter.as_ref().filter(|filter| !filter.awaits_login()) {
                 // Once the session is established, its timeout closes a stalled connection.
@@ -209,7 +209,7 @@ async fn receive_loop(
         }
         let rest = buffer.split_off(complete.bytes);
         let (mut frames, mut count) = (Bytes::from(std::mem::replace(&mut buffer, rest)), complete.count);
-        front.partial_bytes.set(buffer.len());
+        connection.partial_bytes.set(buffer.len());
         let filter = match filter {
             Some(filter) => filter,
             None => {
@@ -217,7 +217,7 @@ async fn receive_loop(
                     shard,
                     id,
                     peer,
-                    front,
+                    connection,
                     find_tree(shard, &frames[LENGTH_BYTES..]).await?,
                 ));
                 filter.connect(split_frame(&mut frames), client.certificate().as_deref(), is_private);
@@ -226,19 +226,19 @@ async fn receive_loop(
             }
         };
         filter.handle_frames(frames, count).await;
-        while !front.is_closing.get() && should_pause(front, &shard.znodes.connections.buffers) {
-            front.capacity_signal.wait().await;
+        while !connection.is_closing.get() && should_pause(connection, &shard.znodes.connections.buffers) {
+            connection.capacity_signal.wait().await;
         }
     }
 }
 
 /// Whether to stop reading from the client (backpressure).
-fn should_pause(front: &ZnodeConnection, buffers: &Buffers) -> bool {
-    front.pending_requests.get() >= IN_FLIGHT_MAX
+fn should_pause(connection: &ZnodeConnection, buffers: &Buffers) -> bool {
+    connection.pending_requests.get() >= IN_FLIGHT_MAX
         || (buffers.is_under_pressure()
-            && (front.pending_requests.get() > 0 || front.outgoing.borrow().bytes() > 0))
-        || front.pending_request_bytes.get() > IN_FLIGHT_BYTES_MAX
-        || front.outgoing.borrow().bytes() > OUTGOING_BYTES_MAX
+            && (connection.pending_requests.get() > 0 || connection.outgoing.borrow().bytes() > 0))
+        || connection.pending_request_bytes.get() > IN_FLIGHT_BYTES_MAX
+        || connection.outgoing.borrow().bytes() > OUTGOING_BYTES_MAX
 }
 
 /// The complete frames at the start of a buffer.

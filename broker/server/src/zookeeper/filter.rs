@@ -24,7 +24,7 @@ pub(super) struct RequestFilter {
     shard: Rc<Shard>,
     id: ConnectionId,
     peer: SocketAddr,
-    front: Rc<ZnodeConnection>,
+    connection: Rc<ZnodeConnection>,
     upstream: Upstream,
     /// None if the port does not offer SASL.
     sasl: Option<Sasl>,
@@ -36,7 +36,7 @@ impl RequestFilter {
         shard: &Rc<Shard>,
         id: ConnectionId,
         peer: SocketAddr,
-        front: &Rc<ZnodeConnection>,
+        connection: &Rc<ZnodeConnection>,
         upstream: Upstream,
     ) -> RequestFilter {
         upstream.send(shard, id, ConnectionEvent::Connected(peer, None));
@@ -45,7 +45,7 @@ impl RequestFilter {
             shard: Rc::clone(shard),
             id,
             peer,
-            front: Rc::clone(front),
+            connection: Rc::clone(connection),
             upstream,
             sasl,
             router: None,
@@ -55,13 +55,13 @@ impl RequestFilter {
     /// Handles the connect request. `is_private` means that another local cluster forwarded it.
     pub(crate) fn connect(&mut self, frame: Bytes, certificate: Option<&[u8]>, is_private: bool) {
         match certificate.map(login::certificate_identity) {
-            Some(Some(identity)) => self.identify(identity),
+            Some(Some(identity)) => self.report_identity(identity),
             Some(None) => return self.reject("the client certificate has expired"),
             None => {}
         }
         let registry = self.shard.broker.chroot_registry.as_ref().filter(|_| !is_private);
         self.router = registry.and_then(|directory| {
-            Router::new(directory, &self.shard.config().zookeeper_kafka_chroot, &frame, &self.front)
+            Router::new(directory, &self.shard.config().zookeeper_kafka_chroot, &frame, &self.connection)
         });
         if let Some(router) = &self.router {
             self.shard.znodes.connections.register(self.id, Sink::Relay(router.sink()));
@@ -72,7 +72,11 @@ impl RequestFilter {
             {
                 let mut writer = Writer::frame();
                 ConnectResponse::expired(request.read_only).write(&mut writer);
-                self.front.enqueue(Delivery { bytes: writer.into_frame(), responses: 0, should_close: true });
+                self.connection.enqueue(Delivery {
+                    bytes: writer.into_frame(),
+                    responses: 0,
+                    should_close: true,
+                });
             }
             _ => self.send_to_tree(frame, 1),
         }
@@ -86,7 +90,7 @@ impl RequestFilter {
 
     /// Handles `count` complete request frames.
     pub(crate) async fn handle_frames(&mut self, mut frames: Bytes, mut count: usize) {
-        while count > 0 && !self.front.is_closing.get() {
+        while count > 0 && !self.connection.is_closing.get() {
             if !self.awaits_login()
                 && self.router.is_none()
                 && matches!(self.sasl, None | Some(Sasl::Authenticated))
@@ -102,16 +106,16 @@ impl RequestFilter {
     async fn handle_frame(&mut self, frame: Bytes) {
         let mut reader = Reader::new(&frame[LENGTH_BYTES..]);
         let Ok(RequestHeader { xid, kind }) = RequestHeader::read(&mut reader) else {
-            return self.front.close();
+            return self.connection.close();
         };
         let is_denied = self.awaits_login()
             && !matches!(kind, OpCode::PING | OpCode::CLOSE | OpCode::AUTH | OpCode::SASL);
         // Responses generated here or by another cluster must not overtake the tree's pending responses.
         while (is_denied || kind == OpCode::SASL || self.router.is_some())
-            && self.front.pending_requests.get() > 0
-            && !self.front.is_closing.get()
+            && self.connection.pending_requests.get() > 0
+            && !self.connection.is_closing.get()
         {
-            self.front.capacity_signal.wait().await;
+            self.connection.capacity_signal.wait().await;
         }
         if is_denied {
             login::record_auth_failure(&self.shard, self.peer, "the ZooKeeper port requires SASL");
@@ -121,13 +125,13 @@ impl RequestFilter {
             let Some((token, identity)) = sasl.step(&self.shard, self.peer, token).await else {
                 return self.respond(xid, Err(ErrorCode::AUTH_FAILED));
             };
-            identity.into_iter().for_each(|identity| self.identify(identity));
+            identity.into_iter().for_each(|identity| self.report_identity(identity));
             self.respond(xid, Ok(token.as_deref()));
         } else if let Some(router) = &mut self.router {
             match router.forward(&frame).await {
                 Ok(false) => self.send_to_tree(frame, 1),
                 Ok(true) => self.keep_alive(),
-                Err(_) => self.front.close(),
+                Err(_) => self.connection.close(),
             }
         } else {
             self.send_to_tree(frame, 1);
@@ -140,7 +144,7 @@ impl RequestFilter {
         self.upstream.send(&self.shard, self.id, ConnectionEvent::Frames(writer.into_frame().into()));
     }
 
-    fn identify(&self, identity: Identity) {
+    fn report_identity(&self, identity: Identity) {
         // An earlier release would close the relay link on this event, which disconnects all clients that
         // share it.
         if matches!(self.upstream, Upstream::Node(_))
@@ -153,7 +157,7 @@ impl RequestFilter {
 
     fn reject(&self, reason: &str) {
         login::record_auth_failure(&self.shard, self.peer, reason);
-        self.front.close();
+        self.connection.close();
     }
 
     /// Responds with a SASL token, or with an error that ends the connection.
@@ -161,7 +165,7 @@ impl RequestFilter {
         let mut writer = Writer::frame();
         ReplyHeader { xid, zxid: 0, error: token.err().unwrap_or(ErrorCode::OK) }.write(&mut writer);
         writer.buffer(token.unwrap_or_default());
-        self.front.enqueue(Delivery {
+        self.connection.enqueue(Delivery {
             bytes: writer.into_frame(),
             responses: 0,
             should_close: token.is_err(),
@@ -169,12 +173,12 @@ impl RequestFilter {
     }
 
     fn send_to_tree(&self, frames: Bytes, count: usize) {
-        if self.front.is_closing.get() {
+        if self.connection.is_closing.get() {
             return;
         }
-        self.front.pending_requests.update(|in_flight| in_flight + count);
-        self.front.pending_request_bytes.update(|bytes| bytes + frames.len());
-        self.front.update_memory_usage();
+        self.connection.pending_requests.update(|in_flight| in_flight + count);
+        self.connection.pending_request_bytes.update(|bytes| bytes + frames.len());
+        self.connection.update_memory_usage();
         self.upstream.send(&self.shard, self.id, ConnectionEvent::Frames(frames));
     }
 

@@ -100,7 +100,7 @@ fn listen_as(shard: &Rc<Shard>, socket: StdListener, is_private: bool) -> io::Re
 
 async fn accept_loop(shard: Rc<Shard>, mut listener: TcpListener, is_private: bool) {
     while let Some((stream, peer)) = accept(&mut listener).await {
-        shard.pulse.record_progress();
+        shard.progress_signal.record_progress();
         let address = peer.ip().to_canonical();
         let max = shard.config().zookeeper_max_connections_per_address;
         if descriptors::is_reserved(&stream) || socket::configure(&stream).is_err() {

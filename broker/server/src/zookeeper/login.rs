@@ -30,11 +30,16 @@ pub(super) enum Sasl {
 }
 
 /// The next token for the client, and its identity once it is authenticated.
-type Progress = (Option<Vec<u8>>, Option<Identity>);
+type StepOutcome = (Option<Vec<u8>>, Option<Identity>);
 
 impl Sasl {
     /// Processes a client's token. If authentication fails, returns `None` after the configured delay.
-    pub(crate) async fn step(&mut self, shard: &Shard, peer: SocketAddr, token: &[u8]) -> Option<Progress> {
+    pub(crate) async fn step(
+        &mut self,
+        shard: &Shard,
+        peer: SocketAddr,
+        token: &[u8],
+    ) -> Option<StepOutcome> {
         let client_address = peer.ip().to_canonical();
         match self.advance(shard, &shard.live_config().zookeeper, token).await {
             Ok((token, Some(user))) => {

@@ -60,8 +60,8 @@ pub struct RelayHandle {
 
 impl RelayHandle {
     /// Forwards a connection's event to the tree.
-    pub fn send(&self, connection: ConnectionId, incoming: ConnectionEvent) {
-        let (kind, content) = match incoming {
+    pub fn send(&self, connection: ConnectionId, event: ConnectionEvent) {
+        let (kind, content) = match event {
             ConnectionEvent::Connected(address, _) => {
                 self.relay.connections.borrow_mut().insert(connection);
                 (CONNECTED, Bytes::from(address.to_string()))
@@ -168,7 +168,7 @@ async fn serve_link(shard: Rc<Shard>, link: Rc<Link>) {
     let mut clients: BTreeMap<u64, (ConnectionId, Upstream)> = BTreeMap::new();
     while let Ok(mut frame) = relay.link.recv().await {
         let (Ok(remote_id), Ok(kind)) = (frame.try_get_u64(), frame.try_get_u8()) else { break };
-        let incoming = match kind {
+        let event = match kind {
             CONNECTED => {
                 match std::str::from_utf8(&frame).ok().and_then(|text| text.parse::<SocketAddr>().ok()) {
                     Some(address) => ConnectionEvent::Connected(address, server),
@@ -187,14 +187,14 @@ async fn serve_link(shard: Rc<Shard>, link: Rc<Link>) {
             },
             DISCONNECTED => ConnectionEvent::Disconnected,
             WORD => match parse_word(&frame, server) {
-                Some(incoming) => incoming,
+                Some(event) => event,
                 None => break,
             },
             // A frame kind of a later release.
             _ => break,
         };
-        let is_disconnected = matches!(incoming, ConnectionEvent::Disconnected);
-        if matches!(incoming, ConnectionEvent::Connected(..) | ConnectionEvent::FourLetterWord(..)) {
+        let is_disconnected = matches!(event, ConnectionEvent::Disconnected);
+        if matches!(event, ConnectionEvent::Connected(..) | ConnectionEvent::FourLetterWord(..)) {
             let Some(TreeLocation::Local(owner)) = location::current(&shard) else {
                 send_delivery(&relay, remote_id, Delivery { should_close: true, ..Delivery::default() });
                 continue;
@@ -202,15 +202,15 @@ async fn serve_link(shard: Rc<Shard>, link: Rc<Link>) {
             let id = shard.znodes.connections.next_id(shard.id);
             shard.znodes.connections.register(id, Sink::Relay(sink(Rc::downgrade(&relay), remote_id)));
             let upstream = Upstream::Shard(owner);
-            if let ConnectionEvent::FourLetterWord(..) = incoming {
+            if let ConnectionEvent::FourLetterWord(..) = event {
                 // The response closes the connection, so it is not tracked.
-                upstream.send(&shard, id, incoming);
+                upstream.send(&shard, id, event);
                 continue;
             }
             clients.insert(remote_id, (id, upstream));
         }
         if let Some((id, upstream)) = clients.get(&remote_id) {
-            upstream.send(&shard, *id, incoming);
+            upstream.send(&shard, *id, event);
         }
         if is_disconnected && let Some((id, _)) = clients.remove(&remote_id) {
             shard.znodes.connections.unregister(id);

@@ -37,7 +37,7 @@ fn version() -> String {
 }
 
 /// Collects the server information that four-letter words report.
-pub(crate) fn server_info(shard: &Shard, addressee: TargetServer) -> ServerInfo {
+pub(crate) fn server_info(shard: &Shard, target: TargetServer) -> ServerInfo {
     let config = shard.config();
     let settings = znode_settings(config);
     let port = shard.broker.zookeeper_address.get().map_or(0, |address| address.port());
@@ -53,7 +53,7 @@ pub(crate) fn server_info(shard: &Shard, addressee: TargetServer) -> ServerInfo 
         |id| state.is_some_and(|state| state.replicas.contains(&id) && !state.in_sync_replicas.contains(&id));
     ServerInfo {
         version: version(),
-        target: addressee,
+        target,
         servers: (
             image.brokers().len(),
             live_brokers().count(),
@@ -98,10 +98,10 @@ async fn is_serving(shard: &Rc<Shard>) -> bool {
 }
 
 /// Responds to a four-letter word, and closes the connection.
-pub(crate) async fn handle(shard: &Rc<Shard>, id: ConnectionId, front: &ZnodeConnection, word: Word) {
+pub(crate) async fn handle(shard: &Rc<Shard>, id: ConnectionId, connection: &ZnodeConnection, word: Word) {
     if !shard.config().zookeeper_words.0.contains(&word) {
         let text = format!("{} is not executed because it is not in the whitelist.\n", word.text());
-        return front.enqueue(Delivery { bytes: text.into_bytes(), responses: 0, should_close: true });
+        return connection.enqueue(Delivery { bytes: text.into_bytes(), responses: 0, should_close: true });
     }
     if !matches!(word, Word::Ruok | Word::Envi | Word::Gtmk | Word::Stmk) && !is_serving(shard).await {
         let text = if word == Word::Isro {
@@ -109,7 +109,7 @@ pub(crate) async fn handle(shard: &Rc<Shard>, id: ConnectionId, front: &ZnodeCon
         } else {
             "This ZooKeeper instance is not currently serving requests\n"
         };
-        return front.enqueue(Delivery { bytes: text.into(), responses: 0, should_close: true });
+        return connection.enqueue(Delivery { bytes: text.into(), responses: 0, should_close: true });
     }
     let tree_location = location::current(shard);
     // The tree has no leader until the first client creates it, but monitoring tools always expect one.
@@ -121,7 +121,7 @@ pub(crate) async fn handle(shard: &Rc<Shard>, id: ConnectionId, front: &ZnodeCon
         _ => "follower",
     };
     let uptime_ms = u64::try_from(shard.broker.started.elapsed().as_millis()).unwrap_or(u64::MAX);
-    let addressee = TargetServer { server: None, mode, descriptors: limits::open_files(), uptime_ms };
+    let target = TargetServer { server: None, mode, descriptors: limits::open_files(), uptime_ms };
     let is_local = matches!(
         word,
         Word::Ruok | Word::Isro | Word::Conf | Word::Envi | Word::Gtmk | Word::Stmk | Word::Hash
@@ -132,11 +132,10 @@ pub(crate) async fn handle(shard: &Rc<Shard>, id: ConnectionId, front: &ZnodeCon
         None => None,
     };
     match upstream {
-        Some(upstream) => upstream.send(shard, id, ConnectionEvent::FourLetterWord(word, addressee)),
+        Some(upstream) => upstream.send(shard, id, ConnectionEvent::FourLetterWord(word, target)),
         None => {
-            let text =
-                ZnodeCoordinator::new(Rc::default(), [0; 32]).word(word, &server_info(shard, addressee));
-            front.enqueue(Delivery { bytes: text.into_bytes(), responses: 0, should_close: true });
+            let text = ZnodeCoordinator::new(Rc::default(), [0; 32]).word(word, &server_info(shard, target));
+            connection.enqueue(Delivery { bytes: text.into_bytes(), responses: 0, should_close: true });
         }
     }
 }

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use broker_config::{ClientListener, Config};
 use broker_runtime::placement::ShardId;
 use bytes::Bytes;
-use coord::security::{Operation, ResourceType, Rules};
+use coord::security::{AuthorizerConfig, Operation, ResourceType};
 use coord::types::BrokerId;
 use futures::FutureExt;
 use futures::future::LocalBoxFuture;
@@ -115,7 +115,7 @@ pub enum RulesSource {
     /// This node's rules.
     Local,
     /// Explicit rules, such as those of the forwarding node. `None` if ACLs are not enforced.
-    Explicit(Option<Arc<Rules>>),
+    Explicit(Option<Arc<AuthorizerConfig>>),
 }
 
 pub type HandlerResult = Result<DispatchOutcome, FatalRequestError>;

@@ -14,7 +14,7 @@ use broker_engine::node::BrokerInfo;
 use broker_engine::rejections::Rejections;
 use broker_runtime::budget::Budget;
 use broker_runtime::placement::ShardId;
-use broker_runtime::{Background, Pulse};
+use broker_runtime::{Background, ProgressSignal};
 use coord::metadata::{LogDirs, MetadataImage};
 use coord::types::BrokerId;
 use futures::FutureExt;
@@ -87,8 +87,8 @@ impl DataHost for Shard {
 }
 
 impl LogsHost for Shard {
-    fn pulse(&self) -> &Arc<Pulse> {
-        &self.pulse
+    fn progress_signal(&self) -> &Arc<ProgressSignal> {
+        &self.progress_signal
     }
 
     fn background(&self) -> &Background {

@@ -4,7 +4,7 @@ use std::rc::Rc;
 
 use broker_engine::coordinators::hosted::Partition;
 use broker_engine::coordinators::{CoordinatorHost, Coordinators, LoadReport};
-use broker_engine::remote::{RemoteHost, RemoteState, problem};
+use broker_engine::remote::{RemoteHost, RemoteState, tiering_error};
 use broker_runtime::placement::ShardId;
 use coord::coordinator::{Now, OutputOf};
 use coord::group::GroupCoordinator;
@@ -17,11 +17,11 @@ const LOGGER: &str = "broker::remote";
 
 impl Shard {
     /// Returns the first tiered storage error that any shard reports.
-    pub async fn tiering_failure(&self) -> Option<String> {
+    pub async fn tiering_error(&self) -> Option<String> {
         for shard in (0..self.shard_count()).map(ShardId) {
-            let failure = self.mesh.call(shard, |shard| std::future::ready(problem(&**shard))).await;
-            if failure.is_some() {
-                return failure;
+            let error = self.mesh.call(shard, |shard| std::future::ready(tiering_error(&**shard))).await;
+            if error.is_some() {
+                return error;
             }
         }
         None

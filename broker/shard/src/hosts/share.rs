@@ -6,7 +6,7 @@ use std::sync::Arc;
 use broker_engine::share::{Queues, ShareHost};
 use broker_runtime::budget::Budget;
 use coord::config::group::share::DEAD_LETTERS_ENABLED;
-use coord::security::Rules;
+use coord::security::AuthorizerConfig;
 use protocol::ErrorCode;
 use protocol::messages::create_topics::{CreatableTopic, CreatableTopicConfig};
 
@@ -28,7 +28,7 @@ impl ShareHost for Shard {
         self.background.run(job)
     }
 
-    fn acl_rules(&self) -> Option<Arc<Rules>> {
+    fn acl_rules(&self) -> Option<Arc<AuthorizerConfig>> {
         self.live_config().authorizer.clone()
     }
 

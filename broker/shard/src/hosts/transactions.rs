@@ -69,7 +69,7 @@ impl CoordinatorHost<TransactionCoordinator> for Shard {
     }
 
     fn now(&self) -> Now {
-        Now { monotonic: monotonic_ms(), wall: wall_clock_ms(), proven: self.broker.clock.latest_ms() }
+        Now { monotonic: monotonic_ms(), wall: wall_clock_ms(), validated: self.broker.clock.latest_ms() }
     }
 
     async fn yield_now(&self) {

@@ -22,8 +22,8 @@ impl Shard {
     /// Passes a connection's input to the shard that hosts the tree. Not inlined, so that its handling is
     /// optimized with this crate.
     #[inline(never)]
-    pub fn send_to_znode_tree(&self, owner: ShardId, connection: ConnectionId, incoming: ConnectionEvent) {
-        self.mesh.send(owner, move |target| leader::handle_event(target, connection, incoming));
+    pub fn send_to_znode_tree(&self, owner: ShardId, connection: ConnectionId, event: ConnectionEvent) {
+        self.mesh.send(owner, move |target| leader::handle_event(target, connection, event));
     }
 }
 
@@ -44,8 +44,8 @@ impl ZnodeHost for Shard {
         self.control.run_znode_command(Rc::clone(self), connection, command);
     }
 
-    fn server_info(&self, addressee: TargetServer) -> ServerInfo {
-        self.control.znode_server_info(self, addressee)
+    fn server_info(&self, target: TargetServer) -> ServerInfo {
+        self.control.znode_server_info(self, target)
     }
 }
 
@@ -94,7 +94,7 @@ impl CoordinatorHost<ZnodeCoordinator> for Shard {
     }
 
     fn now(&self) -> Now {
-        Now { monotonic: monotonic_ms(), wall: wall_clock_ms(), proven: self.broker.clock.latest_ms() }
+        Now { monotonic: monotonic_ms(), wall: wall_clock_ms(), validated: self.broker.clock.latest_ms() }
     }
 
     async fn yield_now(&self) {

@@ -23,7 +23,7 @@ pub fn listen(net: Rc<Net>, socket: StdListener, backlog: u32, id: ListenerId) -
 
 async fn accept_loop(net: Rc<Net>, mut listener: TcpListener, id: ListenerId) {
     while let Some((stream, peer)) = accept(&mut listener).await {
-        net.pulse.record_progress();
+        net.progress_signal.record_progress();
         if descriptors::is_reserved(&stream) {
             net.record_rejection(peer, RejectReason::NoDescriptor);
             continue;

@@ -94,7 +94,7 @@ pub struct Connection {
     /// The listener that accepted the connection.
     pub listener: ListenerId,
     /// The client's authentication state.
-    pub login: RefCell<AuthState>,
+    pub auth_state: RefCell<AuthState>,
     /// Operations that have already been authorized on this connection.
     pub authorization_cache: RefCell<AuthorizationCache>,
     /// Set by ApiVersions.
@@ -139,7 +139,7 @@ impl Connection {
             peer,
             local,
             listener,
-            login: RefCell::default(),
+            auth_state: RefCell::default(),
             authorization_cache: RefCell::default(),
             software: OnceCell::new(),
             fetch_session: Cell::new(0),
@@ -303,7 +303,7 @@ pub async fn serve(net: Rc<Net>, stream: TcpStream, peer: SocketAddr, listener: 
 pub(super) async fn serve_moved(net: Rc<Net>, moved: MovedConnection) {
     let mut connection = Connection::new(&net, moved.local, moved.peer, moved.listener).await;
     let state = Rc::get_mut(&mut connection).expect("not shared yet");
-    state.login = moved.login;
+    state.auth_state = moved.auth_state;
     state.is_authenticated = Cell::new(moved.is_authenticated);
     state.software = moved.software;
     state.fetch_session = Cell::new(moved.fetch_session);
@@ -410,7 +410,7 @@ impl Driver {
             local: connection.local,
             peer: connection.peer,
             listener: connection.listener,
-            login: RefCell::new(connection.login.take()),
+            auth_state: RefCell::new(connection.auth_state.take()),
             is_authenticated: connection.is_authenticated.get(),
             software: connection.software.clone(),
             fetch_session: connection.fetch_session.get(),
@@ -446,7 +446,7 @@ impl Driver {
     }
 
     fn poll_io(&mut self, cx: &mut Context<'_>) -> Poll<Exit> {
-        self.net.pulse.record_progress();
+        self.net.progress_signal.record_progress();
         self.take_close_request();
         self.reap_zero_copy();
         if let Some(yield_timer) = &mut self.yield_timer {
@@ -518,7 +518,7 @@ impl Driver {
 
     /// Whether the shard has other work in flight, such as other connections' requests or disk operations.
     fn has_other_work(&self) -> bool {
-        self.net.pulse.in_flight() > self.requests.len() as u64
+        self.net.progress_signal.in_flight() > self.requests.len() as u64
     }
 
     fn should_yield(&self) -> bool {

@@ -29,7 +29,7 @@ pub(crate) const FRAME_BYTES_MIN: usize = 8;
 /// The memory charged per frame in addition to its length.
 const FRAME_OVERHEAD_BYTES: usize = 256;
 /// The initial charge for a large partial frame. The charge doubles as data arrives.
-const CHARGE_STEP_BYTES: usize = 256 * 1024;
+const INITIAL_CHARGE_BYTES: usize = 256 * 1024;
 
 /// The inclusive range of valid frame lengths.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -226,7 +226,7 @@ impl FrameReader {
         }
         let complete = complete_frames(input, lengths);
         let first_charge = match complete.bytes {
-            0 => length.min(CHARGE_STEP_BYTES.max(rest.len())),
+            0 => length.min(INITIAL_CHARGE_BYTES.max(rest.len())),
             bytes => bytes,
         };
         let charge = first_charge + complete.frames.max(1) * FRAME_OVERHEAD_BYTES;
@@ -374,7 +374,9 @@ mod tests {
         let wire = [frame(&[1; 8]), frame(&[2; 20]), frame(&[3; 4])].concat();
         let mut input = Input::new(&wire);
         let mut step = || reader.step(&mut input, UP_TO_1_MIB, &budget);
-        let (Ok(Step::Frame(first)), Ok(Step::Frame(second))) = (step(), step()) else { panic!("expected two frames") };
+        let (Ok(Step::Frame(first)), Ok(Step::Frame(second))) = (step(), step()) else {
+            panic!("expected two frames")
+        };
         assert_eq!((&first[..], &second[..]), (&[1; 8][..], &[2; 20][..]));
         assert!(matches!(step(), Err(FramingError::InvalidLength { bytes: [0, 0, 0, 4], .. })));
         let both = (2 * LENGTH_BYTES + 8 + 20 + 2 * FRAME_OVERHEAD_BYTES) as u64;
@@ -437,7 +439,7 @@ mod tests {
         let mut reader = FrameReader::default();
         let wire = (1i32 << 20).to_be_bytes();
         assert!(matches!(reader.step(&mut Input::new(&wire), UP_TO_1_MIB, &budget), Ok(Step::NeedInput)));
-        assert_eq!(budget.used_bytes(), (CHARGE_STEP_BYTES + FRAME_OVERHEAD_BYTES) as u64);
+        assert_eq!(budget.used_bytes(), (INITIAL_CHARGE_BYTES + FRAME_OVERHEAD_BYTES) as u64);
     }
 
     #[test]

@@ -25,7 +25,7 @@ pub struct MovedConnection {
     pub(super) local: SocketAddr,
     pub(super) peer: SocketAddr,
     pub(super) listener: ListenerId,
-    pub(super) login: RefCell<AuthState>,
+    pub(super) auth_state: RefCell<AuthState>,
     pub(super) is_authenticated: bool,
     pub(super) software: OnceCell<ClientSoftware>,
     pub(super) fetch_session: i32,

@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 use ahash::AHashMap;
 use broker_config::{Config, ZeroCopy};
 use broker_engine::metrics::RequestMetrics;
-use broker_runtime::Pulse;
+use broker_runtime::ProgressSignal;
 use broker_runtime::budget::Budget;
 use broker_runtime::metrics::{Counter, Samples};
 use broker_runtime::placement::ShardId;
@@ -140,7 +140,7 @@ pub struct Net {
     pub(super) limits: ConnectionLimits,
     pub(super) services: Services,
     pub(super) budget: Budget,
-    pub(super) pulse: Arc<Pulse>,
+    pub(super) progress_signal: Arc<ProgressSignal>,
     pub(super) receive_buffers: SharedBuffers,
     /// Buffers for encrypted responses.
     pub(super) encrypt_buffers: SharedBuffers,
@@ -186,7 +186,7 @@ impl Net {
         shard: ShardId,
         limits: ConnectionLimits,
         budget: Budget,
-        pulse: Arc<Pulse>,
+        progress_signal: Arc<ProgressSignal>,
         broker_connections: Arc<AtomicUsize>,
         services: Services,
     ) -> Rc<Net> {
@@ -196,7 +196,7 @@ impl Net {
             limits,
             services,
             budget,
-            pulse,
+            progress_signal,
             receive_buffers: SharedBuffers::new(RECEIVE_BUFFER_BYTES),
             encrypt_buffers: SharedBuffers::new(max_encrypted_bytes(UNCONTENDED_ENCRYPT_CHUNK_BYTES)),
             counters: NetCounters::default(),

@@ -17,7 +17,7 @@ use broker_config::{Config, HostPort};
 use broker_runtime::budget::Budget;
 use broker_runtime::mesh::{HasMesh, Mesh, mesh};
 use broker_runtime::placement::ShardId;
-use broker_runtime::{ExecutorThread, LivenessGuard, Pulse, spawn_executor};
+use broker_runtime::{ExecutorThread, ProgressSignal, ShardWatchdog, spawn_executor};
 use broker_transport::net::listener::{ListenerId, bind};
 use bytes::Bytes;
 use futures::FutureExt;
@@ -83,7 +83,7 @@ struct TestServer {
     moves: Arc<AtomicU64>,
     stops: Vec<oneshot::Sender<()>>,
     executors: Vec<ExecutorThread<()>>,
-    _guard: LivenessGuard,
+    _watchdog: ShardWatchdog,
 }
 
 impl TestServer {
@@ -101,7 +101,7 @@ impl TestServer {
             ConnectionLimits { moves_enabled: true, ..ConnectionLimits::from(&Config::default()) };
         change_limits(&mut limits);
         let listeners = bind(&HostPort { host: "127.0.0.1".into(), port: 0 }, shards).expect("a free port");
-        let pulses: Vec<Arc<Pulse>> = (0..shards).map(|_| Arc::default()).collect();
+        let signals: Vec<Arc<ProgressSignal>> = (0..shards).map(|_| Arc::default()).collect();
         let mut server = TestServer {
             address: listeners.address,
             budget: Budget::new(budget_bytes),
@@ -111,13 +111,13 @@ impl TestServer {
             moves: Arc::default(),
             stops: Vec::new(),
             executors: Vec::new(),
-            _guard: LivenessGuard::start(pulses.clone()).expect("a thread"),
+            _watchdog: ShardWatchdog::start(signals.clone()).expect("a thread"),
         };
         let (ready_tx, ready_rx) = std::sync::mpsc::channel();
         let (listen_tx, listen_rx) = watch::channel(false);
-        for (seed, socket) in mesh(&pulses).into_iter().zip(listeners.into_parts().0) {
-            let pulse = pulses[seed.id().0].clone();
-            let budget = if seed.id().0 == 0 { server.budget.clone() } else { Budget::new(budget_bytes) };
+        for (builder, socket) in mesh(&signals).into_iter().zip(listeners.into_parts().0) {
+            let signal = signals[builder.id().0].clone();
+            let budget = if builder.id().0 == 0 { server.budget.clone() } else { Budget::new(budget_bytes) };
             server.budgets.push(budget.clone());
             let (stop, stopped) = oneshot::channel();
             server.stops.push(stop);
@@ -125,11 +125,11 @@ impl TestServer {
             let (zero_copy_sends, moves) = (server.zero_copy_sends.clone(), server.moves.clone());
             let (ready_tx, mut listen_rx) = (ready_tx.clone(), listen_rx.clone());
             let executor = spawn_executor(Default::default(), move || async move {
-                broker_runtime::spawn(pulse.clone().run());
+                broker_runtime::spawn(signal.clone().run());
                 // As in the broker, the watchdog wakes the shard if it misses a wakeup for its work or for
                 // the shutdown.
-                let _running = pulse.begin_work();
-                let mesh = seed.build();
+                let _running = signal.begin_work();
+                let mesh = builder.build();
                 let shard = Rc::new(TestShard { mesh, net: OnceCell::new(), held: RefCell::default() });
                 shard.mesh.attach(&shard);
                 broker_runtime::spawn(shard.mesh.run());
@@ -137,7 +137,7 @@ impl TestServer {
                     shard.mesh.id(),
                     limits,
                     budget,
-                    pulse.clone(),
+                    signal.clone(),
                     broker_connections,
                     services(&shard, moves),
                 );

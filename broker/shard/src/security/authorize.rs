@@ -8,7 +8,7 @@ use broker_log::Level;
 use coord::security::acl::CLUSTER_NAME;
 use coord::security::authorizer::{allows_any, decide};
 use coord::security::{
-    AccessRequest, AccessRights, AuthorizationCache, Operation, ResourceType, Rules, Verdict,
+    AccessRequest, AccessRights, AuthorizationCache, AuthorizerConfig, Operation, ResourceType, Verdict,
 };
 
 use super::Session;
@@ -17,14 +17,14 @@ use super::Session;
 #[derive(Clone, Copy)]
 pub struct SessionAuthorizer<'a> {
     /// The authorizer settings; `None` if authorization is disabled.
-    pub rules: Option<&'a Arc<Rules>>,
+    pub rules: Option<&'a Arc<AuthorizerConfig>>,
     pub acls: &'a coord::security::Acls,
     pub session: &'a Session,
 }
 
 impl<'a> SessionAuthorizer<'a> {
     /// The rules that apply to the session; `None` if it is unrestricted.
-    fn rules(&self) -> Option<&'a Arc<Rules>> {
+    fn rules(&self) -> Option<&'a Arc<AuthorizerConfig>> {
         self.rules.filter(|_| !self.session.is_node)
     }
 

@@ -45,5 +45,5 @@ pub trait ControlPlane {
     fn run_znode_command(&self, shard: Rc<Shard>, connection: ConnectionId, command: AdminRequest);
 
     /// The data for the responses to ZooKeeper's four-letter commands.
-    fn znode_server_info(&self, shard: &Shard, addressee: TargetServer) -> ServerInfo;
+    fn znode_server_info(&self, shard: &Shard, target: TargetServer) -> ServerInfo;
 }

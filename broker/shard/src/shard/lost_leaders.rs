@@ -19,7 +19,7 @@ use super::Shard;
 const PROBE_INTERVAL: Duration = Duration::from_millis(100);
 /// The maximum time that a leader is treated as lost. If it has not been fenced by then, it may be
 /// unreachable only from this broker.
-const SUSPICION_MAX: Duration = Duration::from_secs(2);
+const LOST_DURATION_MAX: Duration = Duration::from_secs(2);
 
 /// One shard's list of lost leaders. A broker appears once for each running probe.
 #[derive(Debug, Default)]
@@ -54,7 +54,7 @@ pub(crate) async fn probe(shard: &Rc<Shard>, leader: BrokerId) {
             runtime::sleep(PROBE_INTERVAL).await;
         }
     };
-    runtime::timeout(SUSPICION_MAX, probing).await;
+    runtime::timeout(LOST_DURATION_MAX, probing).await;
     broadcast(shard, leader, false);
 }
 

@@ -19,7 +19,7 @@ use broker_engine::znodes::Znodes;
 use broker_runtime::budget::Budget;
 use broker_runtime::mesh::{HasMesh, Mesh};
 use broker_runtime::placement::ShardId;
-use broker_runtime::{Background, Pulse, clock};
+use broker_runtime::{Background, ProgressSignal, clock};
 use broker_transport::cluster::Cluster;
 use coord::client_metrics::Subscriptions;
 use coord::metadata::MetadataImage;
@@ -60,7 +60,7 @@ pub struct Shard {
     pub budget: Budget,
     pub metrics: ShardMetrics,
     /// Monitored by the shard watchdog.
-    pub pulse: Arc<Pulse>,
+    pub progress_signal: Arc<ProgressSignal>,
     /// Idle-priority threads, shared by all shards.
     pub background: Background,
     /// Links to the cluster's other nodes.

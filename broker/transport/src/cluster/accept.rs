@@ -41,7 +41,7 @@ pub fn listen(cluster: &Rc<Cluster>, socket: StdListener) -> io::Result<()> {
 
 async fn accept_loop(cluster: Rc<Cluster>, mut listener: TcpListener) {
     while let Some((stream, peer)) = accept(&mut listener).await {
-        cluster.pulse.record_progress();
+        cluster.progress_signal.record_progress();
         let handshakes = cluster.handshakes.get();
         if handshakes >= HANDSHAKES_MAX
             || handshakes >= HANDSHAKES_RESERVED && descriptors::is_reserved(&stream)

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use broker_runtime::budget::Budget;
 use broker_runtime::metrics::{Counter, Samples};
 use broker_runtime::placement::ShardId;
-use broker_runtime::{Pulse, TcpStream};
+use broker_runtime::{ProgressSignal, TcpStream};
 use coord::types::BrokerId;
 use uuid::Uuid;
 
@@ -49,7 +49,7 @@ pub struct Cluster {
     /// `socket.request.max.bytes`
     pub(super) request_bytes_max: usize,
     pub(super) budget: Budget,
-    pub(super) pulse: Arc<Pulse>,
+    pub(super) progress_signal: Arc<ProgressSignal>,
     pub(super) handlers: RefCell<[Option<Rc<Handler>>; Purpose::ALL.len()]>,
     pub(super) router: RefCell<Option<LinkRouter>>,
     pub(super) cluster_id: Cell<Uuid>,
@@ -72,14 +72,14 @@ impl Cluster {
         shard_id: ShardId,
         request_bytes_max: usize,
         budget: Budget,
-        pulse: Arc<Pulse>,
+        progress_signal: Arc<ProgressSignal>,
     ) -> Rc<Cluster> {
         Rc::new(Cluster {
             info,
             shard_id,
             request_bytes_max,
             budget,
-            pulse,
+            progress_signal,
             handlers: RefCell::default(),
             router: RefCell::default(),
             cluster_id: Cell::new(Uuid::nil()),

@@ -11,7 +11,7 @@ use std::time::Duration;
 use broker_config::{ClusterTls, HostPort};
 use broker_runtime::budget::Budget;
 use broker_runtime::placement::ShardId;
-use broker_runtime::{self as runtime, LivenessGuard, Pulse, spawn_executor};
+use broker_runtime::{self as runtime, ProgressSignal, ShardWatchdog, spawn_executor};
 use bytes::Bytes;
 use coord::types::BrokerId;
 use tokio::sync::mpsc;
@@ -38,16 +38,16 @@ struct Node {
 
 impl Node {
     /// A node that accepts replication links.
-    fn new(id: i32, secret: &[u8], pulse: &Arc<Pulse>) -> Node {
-        Self::on_shard(id, 0, secret, pulse)
+    fn new(id: i32, secret: &[u8], signal: &Arc<ProgressSignal>) -> Node {
+        Self::on_shard(id, 0, secret, signal)
     }
 
     /// Like `new`, for the given shard of the node.
-    fn on_shard(id: i32, shard: usize, secret: &[u8], pulse: &Arc<Pulse>) -> Node {
-        Self::with_tls(id, shard, secret, ClusterTls::Auto, pulse)
+    fn on_shard(id: i32, shard: usize, secret: &[u8], signal: &Arc<ProgressSignal>) -> Node {
+        Self::with_tls(id, shard, secret, ClusterTls::Auto, signal)
     }
 
-    fn with_tls(id: i32, shard: usize, secret: &[u8], tls: ClusterTls, pulse: &Arc<Pulse>) -> Node {
+    fn with_tls(id: i32, shard: usize, secret: &[u8], tls: ClusterTls, signal: &Arc<ProgressSignal>) -> Node {
         let listeners = bind(&HostPort { host: "127.0.0.1".into(), port: 0 }, 1).expect("a free port");
         let address = listeners.address;
         let host_port = HostPort { host: "127.0.0.1".into(), port: address.port() };
@@ -64,7 +64,7 @@ impl Node {
             advertised: host_port.clone(),
         };
         let budget = Budget::new(64 << 20);
-        let cluster = Cluster::new(Some(info), ShardId(shard), REQUEST_BYTES_MAX, budget, pulse.clone());
+        let cluster = Cluster::new(Some(info), ShardId(shard), REQUEST_BYTES_MAX, budget, signal.clone());
         listen(&cluster, listeners.into_parts().0.remove(0)).expect("listening");
         let (sender, accepted_links) = mpsc::unbounded_channel();
         cluster.serve(Purpose::Replication, move |link| drop(sender.send(link)));
@@ -87,30 +87,31 @@ impl Node {
 /// Runs `test` on an executor with a shard watchdog.
 fn on_executor<F, Fut>(test: F)
 where
-    F: FnOnce(Arc<Pulse>) -> Fut + Send + 'static,
+    F: FnOnce(Arc<ProgressSignal>) -> Fut + Send + 'static,
     Fut: Future<Output = ()> + 'static,
 {
-    let pulse: Arc<Pulse> = Arc::default();
-    let guard = LivenessGuard::start(vec![pulse.clone()]).expect("a thread");
+    let signal: Arc<ProgressSignal> = Arc::default();
+    let watchdog = ShardWatchdog::start(vec![signal.clone()]).expect("a thread");
     let executor = spawn_executor(Default::default(), move || async move {
-        runtime::spawn(pulse.clone().run());
-        let work = pulse.begin_work();
-        test(pulse.clone()).await;
+        runtime::spawn(signal.clone().run());
+        let work = signal.begin_work();
+        test(signal.clone()).await;
         drop(work);
     });
     executor.expect("an executor").join().expect("the test passes");
-    drop(guard);
+    drop(watchdog);
 }
 
 /// Returns both ends of a link between two new nodes.
-async fn link_pair(pulse: &Arc<Pulse>) -> (Rc<Link>, Rc<Link>) {
-    link_pair_with_tls(ClusterTls::Auto, pulse).await
+async fn link_pair(signal: &Arc<ProgressSignal>) -> (Rc<Link>, Rc<Link>) {
+    link_pair_with_tls(ClusterTls::Auto, signal).await
 }
 
-async fn link_pair_with_tls(tls: ClusterTls, pulse: &Arc<Pulse>) -> (Rc<Link>, Rc<Link>) {
-    let (one, two) = (Node::with_tls(1, 0, SECRET, tls, pulse), Node::with_tls(2, 0, SECRET, tls, pulse));
-    let dialed = one.dial(&two, 2, Purpose::Replication).await.expect("accepted");
-    (dialed, two.accept().await)
+async fn link_pair_with_tls(tls: ClusterTls, signal: &Arc<ProgressSignal>) -> (Rc<Link>, Rc<Link>) {
+    let (first, second) =
+        (Node::with_tls(1, 0, SECRET, tls, signal), Node::with_tls(2, 0, SECRET, tls, signal));
+    let dialed = first.dial(&second, 2, Purpose::Replication).await.expect("accepted");
+    (dialed, second.accept().await)
 }
 
 /// Test data whose bytes depend on their position.
@@ -130,8 +131,8 @@ fn frames_arrive_intact_and_in_order_over_tls() {
 
 #[test]
 fn tls_required_rejects_plaintext_links_and_auto_accepts_both() {
-    on_executor(|pulse| async move {
-        let node = |id, tls| Node::with_tls(id, 0, SECRET, tls, &pulse);
+    on_executor(|signal| async move {
+        let node = |id, tls| Node::with_tls(id, 0, SECRET, tls, &signal);
         let (off, auto) = (node(1, ClusterTls::Off), node(2, ClusterTls::Auto));
         let required = node(3, ClusterTls::Required);
         assert!(off.dial(&required, 3, Purpose::Replication).await.is_err());
@@ -141,7 +142,7 @@ fn tls_required_rejects_plaintext_links_and_auto_accepts_both() {
         assert_eq!(auto.accept().await.recv().await.expect("a frame"), &b"hidden"[..]);
         assert!(off.dial(&auto, 2, Purpose::Replication).await.is_ok());
         auto.dial(&required, 3, Purpose::Replication).await.expect("auto encrypts if the peer requires it");
-        let impostor = Node::with_tls(4, 0, b"another secret, as long", ClusterTls::Required, &pulse);
+        let impostor = Node::with_tls(4, 0, b"another secret, as long", ClusterTls::Required, &signal);
         assert!(matches!(
             impostor.dial(&auto, 2, Purpose::Replication).await,
             Err(LinkError::AuthenticationFailed)
@@ -150,9 +151,9 @@ fn tls_required_rejects_plaintext_links_and_auto_accepts_both() {
 }
 
 fn assert_frames_arrive(tls: ClusterTls) {
-    on_executor(move |pulse| async move {
-        let (one, two) = link_pair_with_tls(tls, &pulse).await;
-        assert_eq!((one.peer(), two.peer()), (BrokerId(2), BrokerId(1)));
+    on_executor(move |signal| async move {
+        let (first, second) = link_pair_with_tls(tls, &signal).await;
+        assert_eq!((first.peer(), second.peer()), (BrokerId(2), BrokerId(1)));
         let sizes = [0, 1, 100, (64 << 10) - 8, (64 << 10) - 7, 300 << 10, 3, 2 * REQUEST_BYTES_MAX, 7];
         let send_all = |link: Rc<Link>| async move {
             for size in sizes {
@@ -161,19 +162,19 @@ fn assert_frames_arrive(tls: ClusterTls) {
                 link.send(vec![head, tail]).await.expect("sent");
             }
         };
-        runtime::spawn(send_all(one.clone()));
-        runtime::spawn(send_all(two.clone()));
+        runtime::spawn(send_all(first.clone()));
+        runtime::spawn(send_all(second.clone()));
         for size in sizes {
-            assert_eq!(one.recv().await.expect("a frame"), pattern(size));
-            assert_eq!(two.recv().await.expect("a frame"), pattern(size));
+            assert_eq!(first.recv().await.expect("a frame"), pattern(size));
+            assert_eq!(second.recv().await.expect("a frame"), pattern(size));
         }
     });
 }
 
 #[test]
 fn the_advertised_limit_overrides_settings_and_an_oversized_frame_leaves_the_link_open() {
-    on_executor(|pulse| async move {
-        let (dialed, accepted) = link_pair(&pulse).await;
+    on_executor(|signal| async move {
+        let (dialed, accepted) = link_pair(&signal).await;
         assert!(dialed.limits().is_advertised && dialed.limits().peer == PAYLOAD_BYTES_MAX);
         // Larger than the limit derived from the acceptor's socket.request.max.bytes.
         let large = pattern(2 * REQUEST_BYTES_MAX + 1);
@@ -217,12 +218,12 @@ fn legacy_acceptor(listener: TcpListener) -> Vec<u8> {
 
 #[test]
 fn frames_to_an_older_node_respect_its_assumed_limit() {
-    on_executor(|pulse| async move {
+    on_executor(|signal| async move {
         let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
         let address =
             HostPort { host: "127.0.0.1".into(), port: listener.local_addr().expect("bound").port() };
         let acceptor = std::thread::spawn(move || legacy_acceptor(listener));
-        let node = Node::new(1, SECRET, &pulse);
+        let node = Node::new(1, SECRET, &signal);
         let link = node.cluster.dial(BrokerId(2), &address, Purpose::Replication).await.expect("accepted");
         assert!(!link.limits().is_advertised);
         let result = link.send(vec![pattern(2 * REQUEST_BYTES_MAX + 1)]).await;
@@ -236,18 +237,19 @@ fn frames_to_an_older_node_respect_its_assumed_limit() {
 
 #[test]
 fn a_replication_link_moves_to_the_shard_with_the_dialers_shard_id() {
-    on_executor(|pulse| async move {
-        let (one, two) = (Node::on_shard(1, 1, SECRET, &pulse), Node::on_shard(2, 0, SECRET, &pulse));
+    on_executor(|signal| async move {
+        let (dialer, acceptor) =
+            (Node::on_shard(1, 1, SECRET, &signal), Node::on_shard(2, 0, SECRET, &signal));
         // Shard 1 of node 2, which is never dialed directly.
-        let second = Node::on_shard(2, 1, SECRET, &pulse);
-        let (target_shard, second_cluster) = (Rc::new(Cell::new(None)), Rc::clone(&second.cluster));
+        let shard_1 = Node::on_shard(2, 1, SECRET, &signal);
+        let (target_shard, shard_1_cluster) = (Rc::new(Cell::new(None)), Rc::clone(&shard_1.cluster));
         let seen = Rc::clone(&target_shard);
-        two.cluster.enable_handover(2, move |shard, moved| {
+        acceptor.cluster.enable_handover(2, move |shard, moved| {
             seen.set(Some(shard));
-            second_cluster.adopt(moved);
+            shard_1_cluster.adopt(moved);
         });
-        let dialed = one.dial(&two, 2, Purpose::Replication).await.expect("accepted");
-        let accepted = second.accept().await;
+        let dialed = dialer.dial(&acceptor, 2, Purpose::Replication).await.expect("accepted");
+        let accepted = shard_1.accept().await;
         assert_eq!((target_shard.get(), accepted.peer()), (Some(ShardId(1)), BrokerId(1)));
         dialed.send(vec![Bytes::from_static(b"there")]).await.expect("sent");
         accepted.send(vec![Bytes::from_static(b"and back")]).await.expect("sent");
@@ -255,25 +257,25 @@ fn a_replication_link_moves_to_the_shard_with_the_dialers_shard_id() {
         assert_eq!(dialed.recv().await.expect("a frame"), &b"and back"[..]);
 
         // A link that is accepted on the right shard stays there.
-        let matching = Node::on_shard(3, 2, SECRET, &pulse);
-        matching.dial(&two, 2, Purpose::Replication).await.expect("accepted");
-        assert_eq!(two.accept().await.peer(), BrokerId(3));
+        let matching = Node::on_shard(3, 2, SECRET, &signal);
+        matching.dial(&acceptor, 2, Purpose::Replication).await.expect("accepted");
+        assert_eq!(acceptor.accept().await.peer(), BrokerId(3));
     });
 }
 
 #[test]
 fn recv_is_cancel_safe() {
-    on_executor(|pulse| async move {
-        let (one, two) = link_pair(&pulse).await;
+    on_executor(|signal| async move {
+        let (first, second) = link_pair(&signal).await;
         for _ in 0..3 {
-            assert!(runtime::timeout(Duration::from_millis(1), two.recv()).await.is_none());
+            assert!(runtime::timeout(Duration::from_millis(1), second.recv()).await.is_none());
         }
         let large = pattern(REQUEST_BYTES_MAX);
-        let sender = one.clone();
+        let sender = first.clone();
         let frame = large.clone();
         runtime::spawn(async move { sender.send(vec![frame]).await.expect("sent") });
         let received = loop {
-            if let Some(received) = runtime::timeout(Duration::from_micros(50), two.recv()).await {
+            if let Some(received) = runtime::timeout(Duration::from_micros(50), second.recv()).await {
                 break received;
             }
         };
@@ -283,9 +285,9 @@ fn recv_is_cancel_safe() {
 
 #[test]
 fn a_wrong_secret_on_either_side_fails_authentication() {
-    on_executor(|pulse| async move {
+    on_executor(|signal| async move {
         let (honest, impostor) =
-            (Node::new(1, SECRET, &pulse), Node::new(2, b"a different cluster's secret", &pulse));
+            (Node::new(1, SECRET, &signal), Node::new(2, b"a different cluster's secret", &signal));
         for (from, to, id) in [(&impostor, &honest, 1), (&honest, &impostor, 2)] {
             let result = from.dial(to, id, Purpose::Replication).await;
             assert!(matches!(result, Err(LinkError::AuthenticationFailed)), "{:?}", result.err());
@@ -296,29 +298,32 @@ fn a_wrong_secret_on_either_side_fails_authentication() {
 
 #[test]
 fn a_wrong_cluster_node_or_purpose_is_rejected_with_its_verdict() {
-    on_executor(|pulse| async move {
-        let (one, two) = (Node::new(1, SECRET, &pulse), Node::new(2, SECRET, &pulse));
+    on_executor(|signal| async move {
+        let (first, second) = (Node::new(1, SECRET, &signal), Node::new(2, SECRET, &signal));
         let verdict = |outcome: Result<Rc<Link>, LinkError>| match outcome {
             Err(LinkError::RejectedByPeer(verdict)) => verdict,
             other => panic!("{:?}", other.err()),
         };
-        assert_eq!(verdict(one.dial(&two, 3, Purpose::Replication).await), HandshakeVerdict::WrongNode);
-        assert_eq!(verdict(one.dial(&two, 2, Purpose::Quorum).await), HandshakeVerdict::NotServed);
-        assert_eq!(verdict(one.dial(&one, 1, Purpose::Replication).await), HandshakeVerdict::WrongNode);
-        one.cluster.set_cluster_id(Uuid::from_u128(1));
-        assert!(one.dial(&two, 2, Purpose::Replication).await.is_ok(), "a nil cluster id matches any");
-        two.cluster.set_cluster_id(Uuid::from_u128(2));
-        assert_eq!(verdict(one.dial(&two, 2, Purpose::Replication).await), HandshakeVerdict::WrongCluster);
+        assert_eq!(verdict(first.dial(&second, 3, Purpose::Replication).await), HandshakeVerdict::WrongNode);
+        assert_eq!(verdict(first.dial(&second, 2, Purpose::Quorum).await), HandshakeVerdict::NotServed);
+        assert_eq!(verdict(first.dial(&first, 1, Purpose::Replication).await), HandshakeVerdict::WrongNode);
+        first.cluster.set_cluster_id(Uuid::from_u128(1));
+        assert!(first.dial(&second, 2, Purpose::Replication).await.is_ok(), "a nil cluster id matches any");
+        second.cluster.set_cluster_id(Uuid::from_u128(2));
+        assert_eq!(
+            verdict(first.dial(&second, 2, Purpose::Replication).await),
+            HandshakeVerdict::WrongCluster
+        );
     });
 }
 
 #[test]
 fn closing_a_link_fails_the_peers_receive_and_allows_a_new_link() {
-    on_executor(|pulse| async move {
-        let (one, two) = (Node::new(1, SECRET, &pulse), Node::new(2, SECRET, &pulse));
+    on_executor(|signal| async move {
+        let (first, second) = (Node::new(1, SECRET, &signal), Node::new(2, SECRET, &signal));
         for _ in 0..3 {
-            let dialed = one.dial(&two, 2, Purpose::Replication).await.expect("accepted");
-            let accepted = two.accept().await;
+            let dialed = first.dial(&second, 2, Purpose::Replication).await.expect("accepted");
+            let accepted = second.accept().await;
             dialed.send(vec![Bytes::from_static(b"last frame")]).await.expect("sent");
             dialed.close();
             assert_eq!(accepted.recv().await.expect("a frame"), &b"last frame"[..]);
@@ -352,8 +357,8 @@ fn send_after_handshake(address: SocketAddr, bytes: &[u8]) {
 
 #[test]
 fn an_oversized_length_or_a_wrong_checksum_closes_the_link() {
-    on_executor(|pulse| async move {
-        let node = Node::new(1, SECRET, &pulse);
+    on_executor(|signal| async move {
+        let node = Node::new(1, SECRET, &signal);
         let oversized = [0xff; 8].to_vec();
         let mut damaged = header(&[Bytes::from_static(b"abc")]).to_vec();
         damaged.extend(b"abd");
@@ -372,8 +377,8 @@ fn an_oversized_length_or_a_wrong_checksum_closes_the_link() {
 
 #[test]
 fn a_client_of_another_protocol_is_disconnected_without_a_response() {
-    on_executor(|pulse| async move {
-        let node = Node::new(1, SECRET, &pulse);
+    on_executor(|signal| async move {
+        let node = Node::new(1, SECRET, &signal);
         let address = node.socket_address();
         let client = std::thread::spawn(move || {
             let mut request = b"GET / HTTP/1.1\r\n\r\n".to_vec();
@@ -388,15 +393,15 @@ fn a_client_of_another_protocol_is_disconnected_without_a_response() {
             runtime::sleep(Duration::from_millis(1)).await;
         }
         assert_eq!(client.join().expect("ended"), b"");
-        let link = Node::new(2, SECRET, &pulse).dial(&node, 1, Purpose::Replication).await;
+        let link = Node::new(2, SECRET, &signal).dial(&node, 1, Purpose::Replication).await;
         assert!(link.is_ok(), "others are not affected");
     });
 }
 
 #[test]
 fn a_peer_that_disconnects_during_the_handshake_is_not_counted_as_rejected() {
-    on_executor(|pulse| async move {
-        let node = Node::new(1, SECRET, &pulse);
+    on_executor(|signal| async move {
+        let node = Node::new(1, SECRET, &signal);
         let address = node.socket_address();
         let hello = hello_to_node_1();
         let (done, mut finished) = mpsc::unbounded_channel();

@@ -100,7 +100,7 @@ pub static DYNAMIC_CONFIGS: &[ConfigDefinition] = &[
         name: "log.cleaner.io.max.bytes.per.second",
         kind: ConfigType::Double,
         default: "1.7976931348623157E308",
-        validator: Validator::Fraction(1.0, f64::MAX),
+        validator: Validator::FloatBetween(1.0, f64::MAX),
         importance: Importance::Medium,
         synonyms: &[],
         support: Support::Full,

@@ -66,7 +66,7 @@ impl TopicDefaults {
                 for (source, properties) in layers {
                     let Some(raw_value) = properties.get(synonym.name) else { continue };
                     let value = server_value(definition, synonym, *source, raw_value)
-                        .map_err(|problem| format!("{} = {raw_value}: {problem}", synonym.name))?;
+                        .map_err(|reason| format!("{} = {raw_value}: {reason}", synonym.name))?;
                     by_config.entry(definition.name).or_default().push(value);
                 }
             }

@@ -59,7 +59,7 @@ pub enum Validator {
     /// An integer in this inclusive range.
     Between(i64, i64),
     /// A floating-point number in this inclusive range.
-    Fraction(f64, f64),
+    FloatBetween(f64, f64),
     /// One of these strings.
     OneOf(&'static [&'static str]),
     /// A possibly empty list of these strings.
@@ -77,7 +77,7 @@ impl Validator {
             Validator::Any => "any".to_owned(),
             Validator::AtLeast(low) => format!("at least {low}"),
             Validator::Between(low, high) => format!("{low} to {high}"),
-            Validator::Fraction(low, high) => format!("{low} to {high}"),
+            Validator::FloatBetween(low, high) => format!("{low} to {high}"),
             Validator::OneOf(allowed) => allowed.join(", "),
             Validator::ListOf(allowed) => format!("list of: {}", allowed.join(", ")),
             Validator::Level(low, high) => format!("-1, or {low} to {high}"),
@@ -149,9 +149,8 @@ impl ConfigDefinition {
     /// Like [`ConfigDefinition::check`], for a value that was given under another name, such as the broker's
     /// default of a topic config.
     pub fn check_as(&self, name: &str, value: &str) -> Result<(), String> {
-        let problem = self.check_value(value);
-        problem
-            .map_err(|(value, problem)| format!("Invalid value {value} for configuration {name}: {problem}"))
+        let result = self.check_value(value);
+        result.map_err(|(value, reason)| format!("Invalid value {value} for configuration {name}: {reason}"))
     }
 
     fn check_value<'v>(&self, value: &'v str) -> Result<(), InvalidValue<'v>> {
@@ -177,7 +176,7 @@ impl ConfigDefinition {
                 Err(_) => Err(self.not_a_number(value)),
             },
             ConfigType::Double => match trimmed.parse::<f64>() {
-                Ok(number) => self.check_fraction(value, number),
+                Ok(number) => self.check_float(value, number),
                 Err(_) => Err(self.not_a_number(value)),
             },
             ConfigType::String => match self.validator {
@@ -235,13 +234,13 @@ impl ConfigDefinition {
         }
     }
 
-    fn check_fraction<'v>(&self, value: &'v str, number: f64) -> Result<(), InvalidValue<'v>> {
+    fn check_float<'v>(&self, value: &'v str, number: f64) -> Result<(), InvalidValue<'v>> {
         match self.validator {
             _ if number.is_nan() => Err(self.not_a_number(value)),
-            Validator::Fraction(low, _) if number < low => {
+            Validator::FloatBetween(low, _) if number < low => {
                 Err((value, format!("Value must be at least {low}")))
             }
-            Validator::Fraction(_, high) if number > high => {
+            Validator::FloatBetween(_, high) if number > high => {
                 Err((value, format!("Value must be no more than {high}")))
             }
             _ => Ok(()),
@@ -265,9 +264,9 @@ impl ConfigDefinition {
                 if value == "*" || list_elements(value).all(is_pair) {
                     Ok(())
                 } else {
-                    let problem = "Must be the literal '*' or a list of replicas in the following format: \
+                    let reason = "Must be the literal '*' or a list of replicas in the following format: \
                                    [partitionId]:[brokerId],[partitionId]:[brokerId],...";
-                    Err((value, problem.to_owned()))
+                    Err((value, reason.to_owned()))
                 }
             }
             _ => Ok(()),

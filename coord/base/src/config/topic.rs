@@ -324,7 +324,7 @@ pub static TOPIC_CONFIGS: &[ConfigDefinition] = &[
         name: "min.cleanable.dirty.ratio",
         kind: ConfigType::Double,
         default: "0.5",
-        validator: Validator::Fraction(0.0, 1.0),
+        validator: Validator::FloatBetween(0.0, 1.0),
         importance: Medium,
         synonyms: &[server("log.cleaner.min.cleanable.ratio")],
         support: Support::Full,
@@ -525,10 +525,10 @@ fn check_compaction_lags(configs: &BTreeMap<String, String>) -> Result<(), Coord
     let min = lag("min.compaction.lag.ms").unwrap_or(0);
     let max = lag("max.compaction.lag.ms").unwrap_or(i64::MAX);
     if min > max {
-        let problem = format!(
+        let message = format!(
             "conflict topic config setting min.compaction.lag.ms ({min}) > max.compaction.lag.ms ({max})"
         );
-        return Err(CoordError::InvalidConfig(problem));
+        return Err(CoordError::InvalidConfig(message));
     }
     Ok(())
 }

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use ahash::AHashMap;
 
 use super::acls::{Acls, Revision};
-use super::authorizer::{AccessRequest, Requester, Rules};
+use super::authorizer::{AccessRequest, AuthorizerConfig, Requester};
 use super::principal::Principal;
 
 /// The maximum number of cached resource names. Further names are authorized on every request.
@@ -29,13 +29,13 @@ pub struct AuthorizationCache {
 #[derive(Debug)]
 struct CacheInputs {
     acls: Revision,
-    rules: Arc<Rules>,
+    rules: Arc<AuthorizerConfig>,
     principal: Principal,
     host: IpAddr,
 }
 
 impl CacheInputs {
-    fn matches(&self, acls: &Acls, rules: &Arc<Rules>, requester: Requester<'_>) -> bool {
+    fn matches(&self, acls: &Acls, rules: &Arc<AuthorizerConfig>, requester: Requester<'_>) -> bool {
         self.acls == acls.revision()
             && Arc::ptr_eq(&self.rules, rules)
             && self.host == requester.host
@@ -48,7 +48,7 @@ impl AuthorizationCache {
     pub fn authorize(
         &mut self,
         acls: &Acls,
-        rules: &Arc<Rules>,
+        rules: &Arc<AuthorizerConfig>,
         requester: Requester<'_>,
         request: AccessRequest<'_>,
         decide: impl FnOnce() -> bool,
@@ -120,7 +120,7 @@ mod tests {
         fn is_allowed(
             &mut self,
             acls: &Acls,
-            rules: &Arc<Rules>,
+            rules: &Arc<AuthorizerConfig>,
             user: &str,
             request: AccessRequest<'_>,
         ) -> bool {
@@ -136,7 +136,7 @@ mod tests {
 
     #[test]
     fn a_decision_is_cached_until_acls_settings_or_the_client_change() {
-        let (mut acls, mut rules) = (Acls::default(), Arc::new(Rules::default()));
+        let (mut acls, mut rules) = (Acls::default(), Arc::new(AuthorizerConfig::default()));
         let grant = entry("ALLOW READ TOPIC LITERAL t");
         acls.add(grant.clone());
         let mut client = Client::new();
@@ -155,15 +155,18 @@ mod tests {
         assert!(client.is_allowed(&acls, &rules, "p", read_topic("t")));
         acls.remove(&grant);
         assert!(!client.is_allowed(&acls, &rules, "p", read_topic("t")));
-        rules = Arc::new(Rules { super_users: BTreeSet::from([Principal::user("p")]), ..Rules::default() });
+        rules = Arc::new(AuthorizerConfig {
+            super_users: BTreeSet::from([Principal::user("p")]),
+            ..AuthorizerConfig::default()
+        });
         assert!(client.is_allowed(&acls, &rules, "p", read_topic("t")));
-        rules = Arc::new(Rules::default());
+        rules = Arc::new(AuthorizerConfig::default());
         assert!(!client.is_allowed(&acls, &rules, "p", read_topic("t")));
     }
 
     #[test]
     fn the_cache_size_is_bounded() {
-        let (mut acls, rules) = (Acls::default(), Arc::new(Rules::default()));
+        let (mut acls, rules) = (Acls::default(), Arc::new(AuthorizerConfig::default()));
         acls.add(entry("ALLOW ALL TOPIC LITERAL *"));
         let mut client = Client::new();
         for name in 0..10 * NAMES_MAX {
@@ -182,7 +185,7 @@ mod tests {
         ) {
             const OPERATIONS: [Operation; 3] = [Operation::Read, Operation::Write, Operation::Describe];
             const TYPES: [ResourceType; 2] = [ResourceType::Topic, ResourceType::Group];
-            let (mut acls, rules, mut client) = (Acls::default(), Arc::new(Rules::default()), Client::new());
+            let (mut acls, rules, mut client) = (Acls::default(), Arc::new(AuthorizerConfig::default()), Client::new());
             for (action, name, operation, resource_type) in steps {
                 let (operation, resource_type) = (OPERATIONS[operation], TYPES[resource_type]);
                 let name = ["a", "ab", "b"][name];

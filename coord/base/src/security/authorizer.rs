@@ -17,14 +17,14 @@ use super::principal::Principal;
 
 /// The authorizer's settings.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct Rules {
+pub struct AuthorizerConfig {
     /// `super.users`
     pub super_users: BTreeSet<Principal>,
     /// `allow.everyone.if.no.acl.found`
     pub allow_everyone_if_no_acl_found: bool,
 }
 
-impl Rules {
+impl AuthorizerConfig {
     /// Whether `super.users` names the principal or one of its aliases.
     pub fn is_super_user(&self, principal: &Principal) -> bool {
         match principal.aliases() {
@@ -45,7 +45,7 @@ pub struct Requester<'a> {
 #[derive(Debug, Clone, Copy)]
 pub struct AccessRights<'a> {
     pub acls: &'a Acls,
-    pub rules: &'a Rules,
+    pub rules: &'a AuthorizerConfig,
     pub requester: Requester<'a>,
 }
 
@@ -107,7 +107,7 @@ impl Verdict<'_> {
 /// Authorizes one operation.
 pub fn decide<'a>(
     acls: &'a Acls,
-    rules: &Rules,
+    rules: &AuthorizerConfig,
     requester: Requester<'_>,
     request: AccessRequest<'a>,
 ) -> Verdict<'a> {
@@ -158,7 +158,7 @@ fn implies_allow(entry: Operation, requested: Operation) -> bool {
 /// `Authorizer.authorizeByResourceType`.
 pub fn allows_any(
     acls: &Acls,
-    rules: &Rules,
+    rules: &AuthorizerConfig,
     requester: Requester<'_>,
     operation: Operation,
     resource_type: ResourceType,
@@ -212,7 +212,8 @@ mod tests {
     fn is_allowed(acls: &Acls, operation: Operation, topic: &str) -> bool {
         let principal = Principal::user("p");
         let request = AccessRequest { operation, resource_type: ResourceType::Topic, name: topic };
-        decide(acls, &Rules::default(), Requester { principal: &principal, host: HOST }, request).is_allowed()
+        decide(acls, &AuthorizerConfig::default(), Requester { principal: &principal, host: HOST }, request)
+            .is_allowed()
     }
 
     #[test]
@@ -236,14 +237,15 @@ mod tests {
     #[test]
     fn a_topic_without_acls_is_open_if_so_configured() {
         let acls = acls(&["ALLOW READ TOPIC LITERAL t"]);
-        let rules = Rules { allow_everyone_if_no_acl_found: true, ..Rules::default() };
+        let rules = AuthorizerConfig { allow_everyone_if_no_acl_found: true, ..AuthorizerConfig::default() };
         let principal = Principal::user("unknown");
         let requester = Requester { principal: &principal, host: HOST };
         let request =
             |name| AccessRequest { operation: Operation::Read, resource_type: ResourceType::Topic, name };
         assert_eq!(decide(&acls, &rules, requester, request("u")), Verdict::NoEntry { is_open: true });
         assert_eq!(decide(&acls, &rules, requester, request("t")), Verdict::NoMatchingEntry);
-        let rules = Rules { super_users: [principal.clone()].into(), ..Rules::default() };
+        let rules =
+            AuthorizerConfig { super_users: [principal.clone()].into(), ..AuthorizerConfig::default() };
         assert_eq!(decide(&acls, &rules, requester, request("t")), Verdict::SuperUser);
     }
 
@@ -252,7 +254,13 @@ mod tests {
         let any = |entries: &[&str]| {
             let principal = Principal::user("p");
             let requester = Requester { principal: &principal, host: HOST };
-            allows_any(&acls(entries), &Rules::default(), requester, Operation::Write, ResourceType::Topic)
+            allows_any(
+                &acls(entries),
+                &AuthorizerConfig::default(),
+                requester,
+                Operation::Write,
+                ResourceType::Topic,
+            )
         };
         assert!(any(&["ALLOW WRITE TOPIC LITERAL t"]));
         assert!(any(&["ALLOW WRITE TOPIC PREFIXED t", "DENY WRITE TOPIC LITERAL t"]));
@@ -268,7 +276,7 @@ mod tests {
         let user = Principal::user_with_aliases(["new", "old"]).unwrap();
         let is_allowed = |entries: &[&str], allow_everyone_if_no_acl_found| {
             let (acls, principal) = (acls(entries), Principal::user("p"));
-            let rules = Rules { allow_everyone_if_no_acl_found, ..Rules::default() };
+            let rules = AuthorizerConfig { allow_everyone_if_no_acl_found, ..AuthorizerConfig::default() };
             let rights = AccessRights {
                 acls: &acls,
                 rules: &rules,
@@ -285,7 +293,7 @@ mod tests {
     /// A reference implementation that scans a list of entries.
     fn naive_authorize(
         entries: &[AclBinding],
-        rules: &Rules,
+        rules: &AuthorizerConfig,
         requester: Requester<'_>,
         request: AccessRequest<'_>,
     ) -> bool {
@@ -348,7 +356,7 @@ mod tests {
         ) {
             let mut acls = Acls::default();
             entries.iter().cloned().for_each(|entry| acls.add(entry));
-            let rules = Rules {
+            let rules = AuthorizerConfig {
                 super_users: super_user.map(Principal::user).into_iter().collect(),
                 allow_everyone_if_no_acl_found: is_open,
             };

@@ -23,12 +23,13 @@ const SALT_BYTES: usize = 16;
 impl Decoy {
     /// The decoy for a user and a mechanism. `key` is secret and the same on all brokers.
     pub fn for_user(credentials: &Credentials, key: &[u8], user: &str, mechanism: Mechanism) -> Decoy {
-        let model = model(credentials, key, user);
-        let fallback = credentials.for_user(model).next().map(|(_, credential)| credential);
-        let exact = credentials.get(model, mechanism);
+        let template_user = template_user(credentials, key, user);
+        let fallback = credentials.for_user(template_user).next().map(|(_, credential)| credential);
+        let exact = credentials.get(template_user, mechanism);
         // Mechanisms that share a salt for the template user also share one in the decoy.
-        let same_salt =
-            exact.and_then(|exact| credentials.for_user(model).find(|(_, other)| other.salt == exact.salt));
+        let same_salt = exact.and_then(|exact| {
+            credentials.for_user(template_user).find(|(_, other)| other.salt == exact.salt)
+        });
         let label = same_salt.map_or(mechanism, |(first, _)| first);
         let seed = Mechanism::Sha256.hmac(key, format!("{}\0{user}", label.name()).as_bytes());
         match exact.or(fallback) {
@@ -52,10 +53,10 @@ impl Decoy {
         user: &str,
         mechanisms: &[Mechanism],
     ) -> Vec<(Mechanism, u32)> {
-        let model = model(credentials, key, user);
+        let template_user = template_user(credentials, key, user);
         let mut hashes: Vec<_> = mechanisms
             .iter()
-            .filter_map(|&mechanism| Some((mechanism, credentials.get(model, mechanism)?.iterations)))
+            .filter_map(|&mechanism| Some((mechanism, credentials.get(template_user, mechanism)?.iterations)))
             .collect();
         if hashes.is_empty() {
             hashes.extend(mechanisms.first().map(|&mechanism| (mechanism, ITERATIONS_MIN)));
@@ -66,19 +67,19 @@ impl Decoy {
 
 /// The real user whose credentials the decoy imitates. An existing user that lacks the requested mechanism is
 /// its own template.
-fn model<'a>(credentials: &'a Credentials, key: &[u8], user: &'a str) -> &'a str {
+fn template_user<'a>(credentials: &'a Credentials, key: &[u8], user: &'a str) -> &'a str {
     let nearest = credentials.nearest_user(&Mechanism::Sha256.hmac(key, b"model"), user);
     nearest.filter(|_| credentials.for_user(user).next().is_none()).unwrap_or(user)
 }
 
-fn salt_like(model: &[u8], seed: &[u8]) -> Vec<u8> {
+fn salt_like(template: &[u8], seed: &[u8]) -> Vec<u8> {
     const ALPHANUMERIC: &[u8] = b"0123456789abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ";
-    let consists_of = |alphabet: &[u8]| model.iter().all(|byte| alphabet.contains(byte));
-    if (22..=26).contains(&model.len()) && consists_of(&ALPHANUMERIC[..36]) {
+    let consists_of = |alphabet: &[u8]| template.iter().all(|byte| alphabet.contains(byte));
+    if (22..=26).contains(&template.len()) && consists_of(&ALPHANUMERIC[..36]) {
         return kafka_salt(seed);
     }
-    let random = expand(seed, model.len());
-    if model.len() == SALT_BYTES && as_uuid(model.to_vec()) == model {
+    let random = expand(seed, template.len());
+    if template.len() == SALT_BYTES && as_uuid(template.to_vec()) == template {
         return as_uuid(random);
     }
     match [&ALPHANUMERIC[..16], ALPHANUMERIC].into_iter().find(|alphabet| consists_of(alphabet)) {

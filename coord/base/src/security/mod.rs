@@ -31,7 +31,7 @@ pub mod tokens;
 pub use acl::{AclBinding, AclFilter, Operation, PatternType, Permission, ResourceType};
 pub use acls::Acls;
 pub use authorization_cache::AuthorizationCache;
-pub use authorizer::{AccessRequest, AccessRights, Requester, Rules, Verdict};
+pub use authorizer::{AccessRequest, AccessRights, AuthorizerConfig, Requester, Verdict};
 pub use credentials::{Credentials, ScramCredential, UserLine};
 pub use principal::Principal;
 pub use quotas::Quotas;

@@ -40,9 +40,9 @@ impl ClassicOperation<'_> {
 
     /// Removes the members that have not sent SyncGroup in time, and starts a rebalance.
     pub(crate) fn on_sync_timeout(&mut self) {
-        let synchronizing =
+        let expects_sync =
             matches!(self.group.state, ClassicGroupState::CompletingRebalance | ClassicGroupState::Stable);
-        if !synchronizing || self.group.pending_sync_members.is_empty() {
+        if !expects_sync || self.group.pending_sync_members.is_empty() {
             return;
         }
         for member_id in std::mem::take(&mut self.group.pending_sync_members) {

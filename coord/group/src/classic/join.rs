@@ -204,9 +204,9 @@ impl<'r> Join<'r> {
     }
 
     fn reason(&self, cause: &str) -> String {
-        let client = self.request.reason.as_deref().unwrap_or("not provided");
-        let end = client.floor_char_boundary(255);
-        format!("{cause}; client reason: {}", &client[..end])
+        let client_reason = self.request.reason.as_deref().unwrap_or("not provided");
+        let end = client_reason.floor_char_boundary(255);
+        format!("{cause}; client reason: {}", &client_reason[..end])
     }
 
     fn member(self, member_id: Rc<str>) -> ClassicMember {

@@ -137,7 +137,7 @@ pub(super) struct HeartbeatResult {
     /// Whether reconciliation changed the member's current assignment.
     pub has_progressed: bool,
     /// Whether a new target assignment was computed.
-    pub has_assigned: bool,
+    pub has_new_target: bool,
     /// The time until a delayed target assignment.
     pub delay_ms: Option<i32>,
     pub rebalance_timeout_ms: i32,
@@ -195,7 +195,7 @@ pub(super) fn decide(
         size: draft.size_after_member_change(),
         records: draft.into_records(),
         has_progressed: current != after.current,
-        has_assigned: needs_assignment && delay_ms.is_none(),
+        has_new_target: needs_assignment && delay_ms.is_none(),
         delay_ms,
         current,
         assigned_before: before.current.assigned,

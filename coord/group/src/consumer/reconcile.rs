@@ -68,7 +68,7 @@ impl<F: Fn(TopicIdPartition) -> bool> Reconciliation<'_, F> {
                 state: MemberState::UnrevokedPartitions,
                 assigned: kept,
                 pending_revocation: to_revoke,
-                assignment_epochs: self.epochs_of(&self.current.assigned),
+                assignment_epochs: self.assignment_epochs(&self.current.assigned),
             };
         }
         let missing = self.target.difference(&kept);
@@ -76,7 +76,7 @@ impl<F: Fn(TopicIdPartition) -> bool> Reconciliation<'_, F> {
         let all_free = free.len() == missing.len();
         let assigned = kept.union(&free);
         CurrentAssignment {
-            assignment_epochs: self.epochs_of(&assigned),
+            assignment_epochs: self.assignment_epochs(&assigned),
             member_epoch: self.target_epoch,
             previous_member_epoch: self.current.member_epoch,
             state: if all_free { MemberState::Stable } else { MemberState::UnreleasedPartitions },
@@ -87,7 +87,7 @@ impl<F: Fn(TopicIdPartition) -> bool> Reconciliation<'_, F> {
 
     /// Returns the assignment epochs of `partitions`. Partitions that stay assigned keep their epochs, and
     /// new ones get the target epoch.
-    fn epochs_of(&self, partitions: &Partitions) -> AssignmentEpochs {
+    fn assignment_epochs(&self, partitions: &Partitions) -> AssignmentEpochs {
         let epoch = |partition| {
             let kept = self
                 .current

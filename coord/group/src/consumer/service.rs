@@ -190,7 +190,7 @@ impl GroupCoordinator {
             }));
         }
         self.mark_topics_checked(group_id);
-        if heartbeat.has_assigned {
+        if heartbeat.has_new_target {
             self.start_assignment_interval(group_id, "consumer.assignment.interval.ms");
         }
         self.schedule_after_heartbeat(group_id, &member_id, &heartbeat);

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::ops::Bound;
 use std::rc::Rc;
 
-use storage::clock::{ProvenWallClockMs, WallClockMs};
+use storage::clock::{ValidatedWallClockMs, WallClockMs};
 use tracing::debug;
 
 use super::BatchBudget;
@@ -85,7 +85,7 @@ impl RetentionStart {
         }
     }
 
-    fn is_expired(self, offset: &OffsetAndMetadata, now: ProvenWallClockMs, retention_ms: i64) -> bool {
+    fn is_expired(self, offset: &OffsetAndMetadata, now: ValidatedWallClockMs, retention_ms: i64) -> bool {
         let since_ms = match (self, offset.expire_timestamp_ms) {
             (RetentionStart::Never, _) => return false,
             (_, Some(expire_timestamp_ms)) => return now.0 >= expire_timestamp_ms,
@@ -148,8 +148,11 @@ impl GroupCoordinator {
                 continue;
             }
             for (partition, offset) in partitions {
-                let is_expired =
-                    retention_start.is_expired(offset, self.now.proven, self.config.offsets_retention_ms());
+                let is_expired = retention_start.is_expired(
+                    offset,
+                    self.now.validated,
+                    self.config.offsets_retention_ms(),
+                );
                 if !is_expired || self.pending.contains(group_id, topic, *partition) {
                     has_live_offsets = true;
                 } else if budget.take(group_id, topic) {

@@ -92,8 +92,10 @@ impl PendingOffsets {
         let mut committed = Vec::new();
         for key in self.producers.remove(&producer_id).unwrap_or_default() {
             let (group_id, topic, partition) = &key;
-            let mut pending =
-                self.offsets.remove(group_id, topic, *partition).expect("the producer index matches the offsets");
+            let mut pending = self
+                .offsets
+                .remove(group_id, topic, *partition)
+                .expect("the producer index matches the offsets");
             let index = pending.iter().position(|(id, _)| *id == producer_id);
             let index = index.expect("the producer index matches the offsets");
             let (_, offset) = pending.remove(index);

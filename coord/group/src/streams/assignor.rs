@@ -19,7 +19,7 @@ pub(super) struct AssignableMember<'a> {
 
 /// A member's affinity to a task, strongest first.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Claim {
+enum Affinity {
     Active,
     Standby,
     LocalState(Reverse<i64>),
@@ -30,7 +30,7 @@ struct Placement {
     task: TaskId,
     /// The number of copies to place: the active task plus its standbys.
     copies: usize,
-    claims: Vec<(Claim, usize)>,
+    affinities: Vec<(Affinity, usize)>,
     /// The assigned members. The first runs the active task.
     holders: Vec<usize>,
 }
@@ -45,21 +45,22 @@ pub(super) fn assign(members: &[AssignableMember<'_>], tasks: BTreeMap<TaskId, u
     let placement = |(task, standbys): (TaskId, usize)| Placement {
         task,
         copies: (1 + standbys).min(loads.processes.len()),
-        claims: Vec::new(),
+        affinities: Vec::new(),
         holders: Vec::new(),
     };
     let mut placements: Vec<Placement> = tasks.into_iter().map(placement).collect();
     for (index, member) in members.iter().enumerate() {
-        let active = member.previous.active.iter().map(|task| (task, Claim::Active));
-        let standby = member.previous.standby.iter().map(|task| (task, Claim::Standby));
-        let local = member.offsets.iter().map(|(task, offset)| (task, Claim::LocalState(Reverse(*offset))));
-        for (task, claim) in active.chain(standby).chain(local) {
+        let active = member.previous.active.iter().map(|task| (task, Affinity::Active));
+        let standby = member.previous.standby.iter().map(|task| (task, Affinity::Standby));
+        let local =
+            member.offsets.iter().map(|(task, offset)| (task, Affinity::LocalState(Reverse(*offset))));
+        for (task, affinity) in active.chain(standby).chain(local) {
             if let Ok(position) = placements.binary_search_by(|placement| placement.task.cmp(task)) {
-                placements[position].claims.push((claim, index));
+                placements[position].affinities.push((affinity, index));
             }
         }
     }
-    placements.iter_mut().for_each(|placement| placement.claims.sort_unstable());
+    placements.iter_mut().for_each(|placement| placement.affinities.sort_unstable());
     assign_active(&mut placements, &mut loads);
     assign_standbys(&mut placements, &mut loads);
     while balance_standbys(&mut placements, &mut loads) {}
@@ -80,10 +81,10 @@ fn assign_active(placements: &mut [Placement], loads: &mut Loads) {
     // Sort by partition, so that a member over its quota keeps a part of every subtopology.
     let mut by_partition: Vec<&mut Placement> = placements.iter_mut().collect();
     by_partition.sort_by_key(|placement| placement.task.partition);
-    for pass in [Some(Claim::Active), Some(Claim::Standby), None] {
+    for pass in [Some(Affinity::Active), Some(Affinity::Standby), None] {
         for placement in by_partition.iter_mut().filter(|placement| placement.holders.is_empty()) {
-            let mut candidates = placement.claims.iter().filter_map(|&(claim, member)| match pass {
-                Some(required) => (claim == required).then_some(member),
+            let mut candidates = placement.affinities.iter().filter_map(|&(affinity, member)| match pass {
+                Some(required) => (affinity == required).then_some(member),
                 None => Some(loads.least_loaded_in(loads.process_of[member])),
             });
             if let Some(member) = candidates.find(|member| loads.tasks[*member] < quota + remainder.min(1)) {
@@ -101,11 +102,11 @@ fn assign_standbys(placements: &mut [Placement], loads: &mut Loads) {
     let quota =
         placements.iter().map(|placement| placement.copies).sum::<usize>().div_ceil(loads.tasks.len());
     for placement in placements.iter_mut() {
-        for (_, claimant) in std::mem::take(&mut placement.claims) {
-            let process = loads.process_of[claimant];
+        for (_, candidate) in std::mem::take(&mut placement.affinities) {
+            let process = loads.process_of[candidate];
             if placement.holders.len() < placement.copies
                 && !loads.holds(process, placement)
-                && let Some(member) = [claimant, loads.least_loaded_in(process)]
+                && let Some(member) = [candidate, loads.least_loaded_in(process)]
                     .into_iter()
                     .find(|member| loads.tasks[*member] < quota)
             {

@@ -19,7 +19,7 @@ use super::member::{CurrentAssignment, Member};
 use super::response::HeartbeatOutcome;
 use super::tasks::{TaskSet, Tasks, tasks_of};
 use super::topology::Topology;
-use super::transient::{TaskOffsets, Transient};
+use super::transient::{TaskOffsets, TransientState};
 use super::{reconcile, records, validate};
 use crate::api::{GroupReply, Output, RequestContext};
 use crate::classic::record::group_metadata_tombstone;
@@ -34,11 +34,11 @@ const LOGGER: &str = "coord::group::streams::heartbeat";
 /// The output of an accepted heartbeat, and its changes to transient state.
 struct Decision {
     output: Output,
-    transient: Transient,
+    transient: TransientState,
     offsets: TaskOffsets,
     member: Member,
     has_progressed: bool,
-    has_assigned: bool,
+    has_new_target: bool,
 }
 
 impl GroupCoordinator {
@@ -80,7 +80,10 @@ impl GroupCoordinator {
         let mut draft = self.streams_draft(group_id, is_joining)?;
         let mut transient = if draft.group.is_empty() {
             let delay_ms = i64::from(config("streams.initial.rebalance.delay.ms"));
-            Transient { first_assignment_at: Some(self.now.monotonic + delay_ms), ..Transient::default() }
+            TransientState {
+                first_assignment_at: Some(self.now.monotonic + delay_ms),
+                ..TransientState::default()
+            }
         } else {
             self.streams.get(group_id).cloned().unwrap_or_default()
         };
@@ -155,7 +158,7 @@ impl GroupCoordinator {
         Ok(Decision {
             output: Output { records: draft.records, ..Output::reply(context.token, reply) },
             has_progressed: !Rc::ptr_eq(&member.current, &before),
-            has_assigned: should_assign && layout.is_ready(),
+            has_new_target: should_assign && layout.is_ready(),
             transient,
             offsets,
             member,
@@ -169,7 +172,7 @@ impl GroupCoordinator {
         let fits = growth == 0 || self.has_spare_member_memory(growth);
         self.streams.set_offsets(group_id, member_id, fits.then_some(decision.offsets));
         self.account_memory();
-        if decision.has_assigned {
+        if decision.has_new_target {
             self.start_assignment_interval(group_id, "streams.assignment.interval.ms");
         }
         self.restart_streams_timers(group_id, member_id, &decision.member, decision.has_progressed);
@@ -223,7 +226,7 @@ impl GroupCoordinator {
     }
 
     /// The time until the next assignment is allowed. Tasks of deleted topics are revoked immediately.
-    fn streams_delay_ms(&self, group_id: &str, transient: &Transient, layout: &Layout) -> Option<i32> {
+    fn streams_delay_ms(&self, group_id: &str, transient: &TransientState, layout: &Layout) -> Option<i32> {
         let initial = transient
             .first_assignment_at
             .and_then(|deadline| i32::try_from(deadline - self.now.monotonic).ok());

@@ -9,7 +9,7 @@ use storage::clock::MonotonicMs;
 use super::layout::{Layout, LayoutError};
 use super::records::owned;
 use super::topology::{Subtopology, Topology};
-use super::transient::Transient;
+use super::transient::TransientState;
 use crate::api::Now;
 use crate::coordinator::GroupCoordinator;
 
@@ -24,7 +24,7 @@ const MAX_ERROR_BYTES: usize = 1_024;
 
 /// Starts an attempt if one is due, and returns the topics to create.
 pub(super) fn begin_creation(
-    transient: &mut Transient,
+    transient: &mut TransientState,
     topology: &Topology,
     layout: &Layout,
     now: MonotonicMs,

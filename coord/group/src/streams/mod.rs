@@ -42,6 +42,6 @@ mod transient;
 mod validate;
 
 pub use group::StreamsGroup;
-pub use validate::topics_of;
+pub use validate::topology_topics;
 
 pub(super) use transient::TransientTable;

@@ -14,7 +14,7 @@ use super::layout::{Layout, LayoutError, summarize};
 use super::member::Member;
 use super::records::owned;
 use super::tasks::{TaskSet, Tasks, by_subtopology};
-use super::transient::Transient;
+use super::transient::TransientState;
 
 const DEFAULT_ACCEPTABLE_RECOVERY_LAG: i64 = 10_000;
 /// The heartbeat interval while internal topics are being created.
@@ -37,7 +37,7 @@ pub(super) struct HeartbeatOutcome<'a> {
     pub group: &'a StreamsGroup,
     pub member: &'a Member,
     pub layout: &'a Layout,
-    pub transient: &'a Transient,
+    pub transient: &'a TransientState,
     /// The time until a delayed assignment.
     pub delay_ms: Option<i32>,
     pub heartbeat_interval_ms: i32,

@@ -16,7 +16,7 @@ const MAX_OFFSET_BYTES: usize = 10 * MAX_TASKS * TASK_BYTES;
 /// The unpersisted state of one group. It is cheap to clone, so a heartbeat modifies a copy that is discarded
 /// on rejection.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Transient {
+pub(super) struct TransientState {
     pub layout: Option<Rc<Layout>>,
     /// The end of the initial rebalance delay.
     pub first_assignment_at: Option<MonotonicMs>,
@@ -60,7 +60,7 @@ impl TaskOffsets {
 
 #[derive(Debug, Default)]
 struct Entry {
-    transient: Transient,
+    transient: TransientState,
     offsets: BTreeMap<Rc<str>, TaskOffsets>,
     offset_bytes: usize,
 }
@@ -82,11 +82,11 @@ impl TransientTable {
         self.offset_bytes -= self.groups.remove(group_id).map_or(0, |entry| entry.offset_bytes);
     }
 
-    pub(super) fn get(&self, group_id: &str) -> Option<&Transient> {
+    pub(super) fn get(&self, group_id: &str) -> Option<&TransientState> {
         self.groups.get(group_id).map(|entry| &entry.transient)
     }
 
-    pub(super) fn get_or_insert(&mut self, group_id: &str) -> &mut Transient {
+    pub(super) fn get_or_insert(&mut self, group_id: &str) -> &mut TransientState {
         &mut self.groups.entry(group_id.into()).or_default().transient
     }
 

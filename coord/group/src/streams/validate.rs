@@ -29,7 +29,7 @@ pub(super) fn invalid_topology(message: impl Into<String>) -> GroupError {
 ///
 /// # Errors
 /// The topology is too large, or a name is invalid or reserved.
-pub fn topics_of<'a>(topology: &'a Topology<'_>) -> Result<BTreeSet<&'a str>, GroupError> {
+pub fn topology_topics<'a>(topology: &'a Topology<'_>) -> Result<BTreeSet<&'a str>, GroupError> {
     let bytes: usize = topology.subtopologies.iter().map(size_of_subtopology).sum();
     if bytes > MAX_TOPOLOGY_BYTES {
         return Err(invalid_topology(format!(
@@ -161,7 +161,7 @@ fn check_task_lists(request: &StreamsGroupHeartbeatRequest<'_>) -> Result<(), Gr
 }
 
 fn check_topology(topology: &Topology<'_>) -> Result<(), GroupError> {
-    topics_of(topology)?;
+    topology_topics(topology)?;
     if topology.epoch < 0 {
         let message = format!("The topology epoch must not be negative, got {}.", topology.epoch);
         return Err(GroupError::new(ErrorCode::STREAMS_INVALID_TOPOLOGY_EPOCH, message));

@@ -27,7 +27,7 @@ pub fn report_replicas(
     let change = |(id, condition): (TopicIdPartition, ReplicaCondition)| {
         let (topic, state) = view.partition(id).ok()?;
         let state =
-            view.with_rules(topic, None, |rules, _| state.with_condition(broker, condition, rules))?;
+            view.with_context(topic, None, |context, _| state.with_condition(broker, condition, context))?;
         Some(MetadataRecord::PartitionChange {
             topic_id: id.topic_id,
             partition: id.partition,
@@ -43,10 +43,10 @@ mod tests {
     use ReplicaCondition::{Damaged, Incomplete, Intact};
 
     use super::*;
-    use crate::partition::{IsrProposal, PartitionImage, PartitionRules};
+    use crate::partition::{IsrProposal, PartitionImage, TransitionContext};
 
-    fn rules() -> PartitionRules<'static> {
-        PartitionRules {
+    fn context() -> TransitionContext<'static> {
+        TransitionContext {
             min_insync_replicas: 2,
             is_active: &|_| true,
             has_directory: &|_, _| true,
@@ -58,7 +58,7 @@ mod tests {
     fn after_reports(reports: &[(i32, ReplicaCondition)]) -> PartitionImage {
         let all: Box<[BrokerId]> = [1, 2, 3].map(BrokerId).into();
         reports.iter().fold(PartitionImage::new(BrokerId(1), all.clone(), all), |state, (id, condition)| {
-            state.with_condition(BrokerId(*id), *condition, &rules()).unwrap()
+            state.with_condition(BrokerId(*id), *condition, &context()).unwrap()
         })
     }
 
@@ -75,14 +75,14 @@ mod tests {
             partition_epoch: state.partition_epoch,
             in_sync_replicas: &members,
         };
-        state.with_in_sync_replicas(&proposal, &rules())
+        state.with_in_sync_replicas(&proposal, &context())
     }
 
     #[test]
     fn a_damaged_replica_stays_out_of_the_isr_until_it_is_intact() {
         let damaged = after_reports(&[(1, Damaged)]);
         assert_eq!(leader_isr_elr(&damaged), (2, vec![2, 3], vec![]));
-        assert_eq!(damaged.with_condition(BrokerId(1), Damaged, &rules()), None);
+        assert_eq!(damaged.with_condition(BrokerId(1), Damaged, &context()), None);
         assert_eq!(propose(&damaged, &[1, 2, 3]), Err(CoordError::IneligibleReplica));
         assert!(propose(&after_reports(&[(1, Damaged), (1, Intact)]), &[1, 2, 3]).is_ok());
     }
@@ -95,14 +95,14 @@ mod tests {
             leader_isr_elr(&after_reports(&[&all[..], &[(2, Intact)]].concat())),
             (2, vec![2], vec![3])
         );
-        let outsider_intact = after_reports(&[&all[..], &[(1, Intact)]].concat());
-        assert_eq!(outsider_intact.leader, BrokerId(3), "broker 1 may lack committed records");
-        assert_eq!(leader_isr_elr(&propose(&outsider_intact, &[1, 3]).unwrap()), (1, vec![1], vec![2, 3]));
+        let non_isr_intact = after_reports(&[&all[..], &[(1, Intact)]].concat());
+        assert_eq!(non_isr_intact.leader, BrokerId(3), "broker 1 may lack committed records");
+        assert_eq!(leader_isr_elr(&propose(&non_isr_intact, &[1, 3]).unwrap()), (1, vec![1], vec![2, 3]));
     }
 
     #[test]
     fn a_damaged_leader_yields_to_an_intact_eligible_replica_that_returns() {
-        let alone = PartitionRules { is_active: &|id| id == BrokerId(1), ..rules() };
+        let alone = TransitionContext { is_active: &|id| id == BrokerId(1), ..context() };
         let state = [2, 3]
             .iter()
             .fold(after_reports(&[]), |state, id| state.without_broker(BrokerId(*id), &alone).unwrap());
@@ -112,7 +112,7 @@ mod tests {
             ((1, vec![1], vec![3]), None)
         );
         assert_eq!(
-            leader_isr_elr(&state.with_elected_leader(&rules(), false).unwrap()),
+            leader_isr_elr(&state.with_elected_leader(&context(), false).unwrap()),
             (3, vec![3], vec![1])
         );
     }
@@ -124,7 +124,7 @@ mod tests {
             (-1, vec![], vec![])
         );
         let sole = PartitionImage::new(BrokerId(1), [BrokerId(1)].into(), [BrokerId(1)].into());
-        let sole = sole.with_condition(BrokerId(1), Incomplete, &rules()).unwrap();
+        let sole = sole.with_condition(BrokerId(1), Incomplete, &context()).unwrap();
         assert_eq!(leader_isr_elr(&sole), (1, vec![1], vec![]));
         assert!(sole.has_only_damaged_copies());
     }

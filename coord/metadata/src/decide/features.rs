@@ -115,9 +115,9 @@ pub fn update_features(
     let (first, others): (Vec<_>, Vec<_>) = updates.iter().partition(|update| update.name == FORMAT_VERSION);
     for update in first.into_iter().chain(others) {
         let current = levels.insert(&update.name, update.level).unwrap_or(0);
-        check(update, current, format, controller).map_err(|problem| {
+        check(update, current, format, controller).map_err(|reason| {
             CoordError::InvalidUpdateVersion(format!(
-                "Invalid update version {} for feature {}. {problem}",
+                "Invalid update version {} for feature {}. {reason}",
                 update.level, update.name
             ))
         })?;

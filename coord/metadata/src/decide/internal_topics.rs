@@ -60,7 +60,8 @@ fn grow(
     // Cap the minimum ISR at the current factor, so that the grown topic still tolerates the loss of a
     // broker.
     let min_insync_replicas = spec.min_insync_replicas.unwrap_or(0).min(factor);
-    let is_raised = min_insync_replicas > view.with_rules(topic, None, |rules, _| rules.min_insync_replicas);
+    let is_raised =
+        min_insync_replicas > view.with_context(topic, None, |context, _| context.min_insync_replicas);
     if is_raised {
         if topic.partitions.iter().any(|state| state.in_sync_replicas.len() < min_insync_replicas) {
             return None;
@@ -80,9 +81,9 @@ fn grow(
             let added = next_replica(view, &state.replicas, &load, full)?;
             *load.entry(added).or_default() += 1;
             let target = [&*state.replicas, &[added]].concat();
-            view.with_rules(&grown, None, |rules, _| state.reassigned(&target, rules))
+            view.with_context(&grown, None, |context, _| state.reassigned(&target, context))
         } else {
-            is_raised.then(|| view.with_rules(&grown, None, |rules, _| state.reevaluated(rules)))
+            is_raised.then(|| view.with_context(&grown, None, |context, _| state.reevaluated(context)))
         };
         records.extend(next.map(|state| MetadataRecord::PartitionChange {
             topic_id: topic.id,
@@ -99,7 +100,7 @@ fn cancel_abandoned(view: ClusterView<'_>, topic: &TopicImage) -> Vec<MetadataRe
         .indexed_partitions()
         .filter(|(_, state)| state.adding_replicas.iter().any(|id| view.image.broker(*id).is_none()));
     let canceled = abandoned.filter_map(|(partition, state)| {
-        let state = view.with_rules(topic, None, |rules, _| state.reassignment_cancelled(rules))?;
+        let state = view.with_context(topic, None, |context, _| state.reassignment_cancelled(context))?;
         Some(MetadataRecord::PartitionChange { topic_id: topic.id, partition, state: state.into() })
     });
     canceled.collect()

@@ -76,10 +76,11 @@ pub fn place_added_replicas(image: &MetadataImage, records: &mut [MetadataRecord
 pub fn reconcile_directories(view: ClusterView<'_>, broker: BrokerId) -> Decision<()> {
     let Some(registration) = view.image.broker(broker) else { return Decision::unchanged(()) };
     let (dirs, chooser) = (&registration.log_dirs, RefCell::new(DirectoryChooser::default()));
-    let records = view.partition_changes(None, |state, rules, _| {
+    let records = view.partition_changes(None, |state, context, _| {
         let directory = state.directory_of(broker);
         if dirs.is_lost(directory) {
-            let mut next = state.after_data_loss(broker, rules).unwrap_or_else(|| state.reevaluated(rules));
+            let mut next =
+                state.after_data_loss(broker, context).unwrap_or_else(|| state.reevaluated(context));
             // An unclean election would prefer this replica as last known eligible. It is empty, so any other
             // replica is better.
             if next.last_known_eligible_leader_replicas.contains(&broker) {
@@ -96,9 +97,9 @@ pub fn reconcile_directories(view: ClusterView<'_>, broker: BrokerId) -> Decisio
             next.set_directory(ReplicaDirectory { broker, directory, is_suspended: false });
             Some(next)
         } else if state.is_suspended(broker) {
-            Some(state.with_directory(ReplicaDirectory { broker, directory, is_suspended: false }, rules))
+            Some(state.with_directory(ReplicaDirectory { broker, directory, is_suspended: false }, context))
         } else {
-            dirs.position(directory).is_none().then(|| state.without_broker(broker, rules)).flatten()
+            dirs.position(directory).is_none().then(|| state.without_broker(broker, context)).flatten()
         }
     });
     Decision { records, reply: () }
@@ -131,5 +132,8 @@ pub fn set_replica_directory(
     {
         return Err(CoordError::InvalidRequest("The replica cannot move to this directory.".to_owned()));
     }
-    Ok(partition_change(id, view.with_rules(topic, None, |rules, _| state.with_directory(replica, rules))))
+    Ok(partition_change(
+        id,
+        view.with_context(topic, None, |context, _| state.with_directory(replica, context)),
+    ))
 }

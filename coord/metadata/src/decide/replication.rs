@@ -19,7 +19,7 @@ use super::{
 };
 use crate::heartbeats::FullDisks;
 use crate::image::{MetadataImage, TopicImage};
-use crate::partition::{IsrProposal, PartitionImage, PartitionRules};
+use crate::partition::{IsrProposal, PartitionImage, TransitionContext};
 use crate::record::MetadataRecord;
 
 /// The metadata image and the broker-level topic defaults, which must be the same on all controllers.
@@ -42,11 +42,11 @@ pub(super) struct PendingBrokerStatus {
 impl ClusterView<'_> {
     /// Calls `run` with the transition context of `topic`. `pending` overrides a broker's status in the
     /// image.
-    pub(super) fn with_rules<R>(
+    pub(super) fn with_context<R>(
         &self,
         topic: &TopicImage,
         pending: Option<PendingBrokerStatus>,
-        run: impl FnOnce(&PartitionRules<'_>, ReplicationConfig) -> R,
+        run: impl FnOnce(&TransitionContext<'_>, ReplicationConfig) -> R,
     ) -> R {
         let config = replication_config(&topic.configs, self.defaults);
         let is_active = |id| match pending {
@@ -54,27 +54,27 @@ impl ClusterView<'_> {
             _ => self.image.is_active(id),
         };
         let broker_epoch = |id| self.image.broker(id).map(|broker| broker.broker_epoch);
-        let rules = PartitionRules {
+        let context = TransitionContext {
             min_insync_replicas: config.min_insync_replicas,
             is_active: &is_active,
             has_directory: &|id, directory| self.image.has_directory(id, directory),
             broker_epoch: &broker_epoch,
             planted: self.planted,
         };
-        run(&rules, config)
+        run(&context, config)
     }
 
     /// Returns a record for each partition for which `change` returns a new state.
     pub(super) fn partition_changes(
         &self,
         pending: Option<PendingBrokerStatus>,
-        change: impl Fn(&PartitionImage, &PartitionRules<'_>, ReplicationConfig) -> Option<PartitionImage>,
+        change: impl Fn(&PartitionImage, &TransitionContext<'_>, ReplicationConfig) -> Option<PartitionImage>,
     ) -> Vec<MetadataRecord> {
         let mut records = Vec::new();
         for topic in self.image.topics() {
-            self.with_rules(topic, pending, |rules, config| {
+            self.with_context(topic, pending, |context, config| {
                 for (partition, state) in topic.indexed_partitions() {
-                    if let Some(state) = change(state, rules, config) {
+                    if let Some(state) = change(state, context, config) {
                         records.push(MetadataRecord::PartitionChange {
                             topic_id: topic.id,
                             partition,
@@ -112,9 +112,9 @@ pub fn register_replica_broker(
         return Ok(decision);
     }
     let pending = PendingBrokerStatus { broker, is_active: false };
-    decision.records.extend(view.partition_changes(Some(pending), |state, rules, _| match is_intact {
-        true => state.without_broker(broker, rules),
-        false => state.after_data_loss(broker, rules),
+    decision.records.extend(view.partition_changes(Some(pending), |state, context, _| match is_intact {
+        true => state.without_broker(broker, context),
+        false => state.after_data_loss(broker, context),
     }));
     Ok(decision)
 }
@@ -170,7 +170,7 @@ pub fn fence_broker(
     if !decision.records.is_empty() {
         let pending = PendingBrokerStatus { broker, is_active: false };
         decision.records.extend(
-            view.partition_changes(Some(pending), |state, rules, _| state.without_broker(broker, rules)),
+            view.partition_changes(Some(pending), |state, context, _| state.without_broker(broker, context)),
         );
     }
     Ok(decision)
@@ -185,11 +185,11 @@ pub fn unfence_broker(
     let mut decision = set_fencing(view.image, broker, broker_epoch, false)?;
     if !decision.records.is_empty() {
         let pending = PendingBrokerStatus { broker, is_active: true };
-        decision.records.extend(view.partition_changes(Some(pending), |state, rules, config| {
+        decision.records.extend(view.partition_changes(Some(pending), |state, context, config| {
             state
                 .replicas
                 .contains(&broker)
-                .then(|| state.with_elected_leader(rules, config.allows_unclean_election))
+                .then(|| state.with_elected_leader(context, config.allows_unclean_election))
                 .flatten()
         }));
     }
@@ -198,8 +198,8 @@ pub fn unfence_broker(
 
 /// Elects leaders for all partitions that have none or a damaged one, uncleanly where the topic allows it.
 pub fn elect_missing_leaders(view: ClusterView<'_>) -> Decision<()> {
-    let records = view.partition_changes(None, |state, rules, config| {
-        state.with_elected_leader(rules, config.allows_unclean_election)
+    let records = view.partition_changes(None, |state, context, config| {
+        state.with_elected_leader(context, config.allows_unclean_election)
     });
     Decision { records, reply: () }
 }
@@ -219,7 +219,7 @@ pub fn alter_partitions(
         check_broker_epoch(view.image, proposal.sender, broker_epoch)?;
         let outcome = view.partition(*id).and_then(|(topic, state)| {
             let state = changed.get(id).unwrap_or(state);
-            view.with_rules(topic, None, |rules, _| state.with_in_sync_replicas(proposal, rules))
+            view.with_context(topic, None, |context, _| state.with_in_sync_replicas(proposal, context))
         });
         if let Ok(state) = &outcome {
             changed.insert(*id, state.clone());
@@ -251,16 +251,16 @@ pub fn elect_replica_leader(
     election: ElectionType,
 ) -> Result<Decision<()>, CoordError> {
     let (topic, state) = view.partition(id)?;
-    let next = view.with_rules(topic, None, |rules, _| match election {
+    let next = view.with_context(topic, None, |context, _| match election {
         ElectionType::Preferred if state.replicas.first() == Some(&state.leader) => {
             Err(CoordError::ElectionNotNeeded)
         }
         ElectionType::Preferred => {
-            state.with_preferred_leader(rules).ok_or(CoordError::PreferredLeaderNotAvailable)
+            state.with_preferred_leader(context).ok_or(CoordError::PreferredLeaderNotAvailable)
         }
         ElectionType::Unclean if state.leader.is_some() => Err(CoordError::ElectionNotNeeded),
         ElectionType::Unclean => {
-            state.with_elected_leader(rules, true).ok_or(CoordError::EligibleLeadersNotAvailable)
+            state.with_elected_leader(context, true).ok_or(CoordError::EligibleLeadersNotAvailable)
         }
     })?;
     Ok(partition_change(id, next))
@@ -270,15 +270,15 @@ pub fn elect_replica_leader(
 /// its leader, so that it stays readable. Replies with the number of leader changes.
 pub fn move_leaders_off_full_disks(view: ClusterView<'_>, full: &FullDisks) -> Decision<usize> {
     let records =
-        view.partition_changes(None, |state, rules, _| state.with_leader_off_full_disk(full, rules));
+        view.partition_changes(None, |state, context, _| state.with_leader_off_full_disk(full, context));
     Decision { reply: records.len(), records }
 }
 
 /// Returns up to `limit` partitions to their preferred leaders, unless those are on `full` disks
 /// (`auto.leader.rebalance.enable`). Replies with the number of leader changes.
 pub fn balance_leaders(view: ClusterView<'_>, full: &FullDisks, limit: usize) -> Decision<usize> {
-    let mut records = view.partition_changes(None, |state, rules, _| {
-        state.with_preferred_leader(rules).filter(|next| !full.contains_replica(next, next.leader))
+    let mut records = view.partition_changes(None, |state, context, _| {
+        state.with_preferred_leader(context).filter(|next| !full.contains_replica(next, next.leader))
     });
     records.truncate(limit);
     Decision { reply: records.len(), records }
@@ -307,14 +307,14 @@ pub fn alter_replica_configs(
             None => changed.configs.remove(config),
         };
         let min_isr = |topic: &TopicImage, replicas| {
-            view.with_rules(topic, None, |rules, _| rules.effective_min_insync_replicas(replicas))
+            view.with_context(topic, None, |context, _| context.effective_min_insync_replicas(replicas))
         };
-        view.with_rules(&changed, None, |rules, _| {
+        view.with_context(&changed, None, |context, _| {
             for (partition, state) in topic.indexed_partitions() {
                 // A leader in format version 1 also counts the replicas that are being added.
                 let replicas = state.replicas.len();
                 if min_isr(topic, replicas) != min_isr(&changed, replicas) {
-                    let state = state.reevaluated(rules);
+                    let state = state.reevaluated(context);
                     changes.push(MetadataRecord::PartitionChange {
                         topic_id: *topic_id,
                         partition,
@@ -336,9 +336,9 @@ pub fn reassign_partition(
     allow_replication_factor_change: bool,
 ) -> Result<Decision<()>, CoordError> {
     let (topic, state) = view.partition(id)?;
-    let next = view.with_rules(topic, None, |rules, _| match reassignment {
+    let next = view.with_context(topic, None, |context, _| match reassignment {
         Reassignment::Cancel if !state.is_reassigning() => Err(CoordError::NoReassignmentInProgress),
-        Reassignment::Cancel => match state.reassignment_cancelled(rules) {
+        Reassignment::Cancel => match state.reassignment_cancelled(context) {
             Some(next) => Ok(Some(next)),
             None => Err(CoordError::InvalidReplicaAssignment(
                 "None of the original replicas is in sync.".to_owned(),
@@ -366,7 +366,7 @@ pub fn reassign_partition(
                         .to_owned(),
                 ));
             }
-            Ok(state.reassigned(target, rules))
+            Ok(state.reassigned(target, context))
         }
     })?;
     Ok(next.map_or_else(|| Decision::unchanged(()), |next| partition_change(id, next)))

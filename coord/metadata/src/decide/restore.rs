@@ -6,13 +6,13 @@ use coord_base::config::ConfigResourceType;
 use coord_base::error::CoordError;
 use coord_base::names::{GROUP_METADATA_TOPIC, REMOTE_LOGS_TOPIC, TRANSACTION_STATE_TOPIC};
 use coord_base::types::BrokerId;
-use storage::remote::PointId;
+use storage::remote::RestorePointId;
 
 use super::partitions::{new_partitions, with_eligible_leaders};
 use super::security::{AlterCredential, alter_credentials};
 use super::{DecideContext, Decision};
 use crate::slots::SlotAssigner;
-use crate::{Backup, MetadataImage, MetadataRecord, PartitionImage, Restoring, TopicImage, placement};
+use crate::{ActiveRestore, Backup, MetadataImage, MetadataRecord, PartitionImage, TopicImage, placement};
 
 /// The amount by which a restore or a quorum recovery raises leader and partition epochs, to exceed all lost
 /// ones.
@@ -34,7 +34,7 @@ pub(super) fn check_not_restoring(image: &MetadataImage) -> Result<(), CoordErro
 pub fn check_restorable(image: &MetadataImage) -> Result<(), CoordError> {
     check_not_restoring(image)?;
     let blocks_restore = |name: &str| !REPLACED_TOPICS.contains(&name) && name != REMOTE_LOGS_TOPIC;
-    let problem = if let Some(topic) = image.topics().find(|topic| blocks_restore(&topic.name)) {
+    let message = if let Some(topic) = image.topics().find(|topic| blocks_restore(&topic.name)) {
         match image.backup().filter(|backup| backup.owner >> 32 > 0) {
             Some(backup) => format!(
                 "This cluster is already restored from backup {:016x}. Another restore needs an empty cluster.",
@@ -51,7 +51,7 @@ pub fn check_restorable(image: &MetadataImage) -> Result<(), CoordError> {
     } else {
         return Ok(());
     };
-    Err(CoordError::InvalidRequest(problem))
+    Err(CoordError::InvalidRequest(message))
 }
 
 /// Begins to restore `point` from backup `id`, which `owner` has claimed.
@@ -62,7 +62,7 @@ pub fn check_restorable(image: &MetadataImage) -> Result<(), CoordError> {
 pub fn begin_restore(
     image: &MetadataImage,
     (id, owner): (u64, u64),
-    point: PointId,
+    point: RestorePointId,
     next_producer_id: i64,
     requester: Option<&str>,
     context: &mut DecideContext<'_>,
@@ -75,7 +75,7 @@ pub fn begin_restore(
             id,
             owner,
             lease_epoch: 0,
-            restoring: Some(Restoring { point, session_secret }),
+            restoring: Some(ActiveRestore { point, session_secret }),
         }),
         MetadataRecord::ProducerIds { broker_id: BrokerId(0), broker_epoch: 0, next_producer_id },
     ];

@@ -60,7 +60,7 @@ pub(super) fn check_configs(
         })
     });
     let allows_unclean = requested.get("unclean.leader.election.enable").is_none_or(|value| value != "false");
-    let problem = if topic == REMOTE_LOGS_TOPIC && (policy != "compact" || allows_unclean) {
+    let message = if topic == REMOTE_LOGS_TOPIC && (policy != "compact" || allows_unclean) {
         "The catalog of tiered storage requires cleanup.policy=compact and unclean.leader.election.enable=false."
     } else if was_compacted && was_tiered && !is_tiered {
         "A compacted topic cannot stop being tiered, because its compacted records are only in the bucket. Copy it to another topic instead."
@@ -83,7 +83,7 @@ pub(super) fn check_configs(
             .try_for_each(|unit| check_limits(requested, unit))
             .map_err(CoordError::InvalidConfig);
     };
-    Err(CoordError::InvalidConfig(problem.to_owned()))
+    Err(CoordError::InvalidConfig(message.to_owned()))
 }
 
 /// Checks the local retention and the copy lag in `unit` against the total retention. The broker default of
@@ -122,7 +122,7 @@ pub fn tier_all_topics(image: &MetadataImage) -> Vec<MetadataRecord> {
 
 /// Fails unless all records of `source` can be uploaded for a clone.
 pub fn check_clonable(source: &TopicImage) -> Result<(), CoordError> {
-    source.is_uploaded().then_some(()).ok_or_else(|| {
+    source.is_upload_enabled().then_some(()).ok_or_else(|| {
         CoordError::InvalidConfig(format!(
             "Topic {} cannot be cloned: it needs remote.storage.enable=true and remote.log.copy.disable=false.",
             source.name

@@ -180,7 +180,7 @@ fn a_controller_joins_by_snapshot_is_promoted_and_replaces_the_leader() {
 }
 
 #[test]
-fn a_quorum_whose_members_all_respond_survives_its_leader_right_after_a_promotion() {
+fn a_healthy_quorum_survives_leader_failure_right_after_a_promotion() {
     let mut cluster = Cluster::new(3, 9);
     let leader = cluster.elect();
     let promoted = [A, B, C].into_iter().find(|id| *id != leader).unwrap();
@@ -341,7 +341,7 @@ fn a_node_that_lost_acknowledged_entries_returns_an_error_instead_of_panicking()
 }
 
 #[test]
-fn a_restored_voter_does_not_commit_the_entry_that_another_has_replaced() {
+fn a_restored_voter_does_not_commit_an_overwritten_entry() {
     let mut cluster = Cluster::new(3, 1);
     let restored = cluster.elect();
     cluster.settle(5);

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use coord_base::error::CoordError;
 use coord_base::types::BrokerId;
-use coord_metadata::{IsrProposal, PartitionImage, PartitionRules};
+use coord_metadata::{IsrProposal, PartitionImage, TransitionContext};
 use storage::planted::{Planted, PlantedBug};
 
 use super::super::{AlterPartition, PartitionState};
@@ -55,15 +55,15 @@ impl Controller {
         self.history.push(state);
     }
 
-    fn with_rules<R>(&self, decide: impl FnOnce(&PartitionImage, &PartitionRules<'_>) -> R) -> R {
-        let rules = PartitionRules {
+    fn with_context<R>(&self, decide: impl FnOnce(&PartitionImage, &TransitionContext<'_>) -> R) -> R {
+        let context = TransitionContext {
             min_insync_replicas: self.min_insync_replicas,
             is_active: &|id| self.brokers[&id].is_active,
             has_directory: &|_, _| true,
             broker_epoch: &|id| self.brokers.get(&id).map(|broker| broker.epoch),
             planted: self.planted,
         };
-        decide(&self.partition, &rules)
+        decide(&self.partition, &context)
     }
 
     fn apply_and_elect(&mut self, next: Option<PartitionImage>) {
@@ -71,7 +71,8 @@ impl Controller {
             self.partition = next;
         }
         let unclean = self.planted.has(PlantedBug::UncleanElection);
-        if let Some(next) = self.with_rules(|partition, rules| partition.with_elected_leader(rules, unclean))
+        if let Some(next) =
+            self.with_context(|partition, context| partition.with_elected_leader(context, unclean))
         {
             self.partition = next;
         }
@@ -84,9 +85,9 @@ impl Controller {
         let epoch = self.next_broker_epoch;
         self.next_broker_epoch += 1;
         self.brokers.insert(id, Broker { epoch, is_active: false });
-        let next = self.with_rules(|partition, rules| match is_intact {
-            true => partition.without_broker(id, rules),
-            false => partition.after_data_loss(id, rules),
+        let next = self.with_context(|partition, context| match is_intact {
+            true => partition.without_broker(id, context),
+            false => partition.after_data_loss(id, context),
         });
         self.apply_and_elect(next);
         epoch
@@ -94,7 +95,7 @@ impl Controller {
 
     pub(super) fn fence(&mut self, id: BrokerId) {
         self.brokers.get_mut(&id).expect("a node").is_active = false;
-        let next = self.with_rules(|partition, rules| partition.without_broker(id, rules));
+        let next = self.with_context(|partition, context| partition.without_broker(id, context));
         self.apply_and_elect(next);
     }
 
@@ -104,7 +105,7 @@ impl Controller {
     }
 
     pub(super) fn elect_preferred(&mut self) {
-        if let Some(next) = self.with_rules(|partition, rules| partition.with_preferred_leader(rules)) {
+        if let Some(next) = self.with_context(|partition, context| partition.with_preferred_leader(context)) {
             self.apply_and_elect(Some(next));
         }
     }
@@ -116,7 +117,8 @@ impl Controller {
             partition_epoch: proposal.partition_epoch,
             in_sync_replicas: &proposal.in_sync_replicas,
         };
-        let next = self.with_rules(|partition, rules| partition.with_in_sync_replicas(&request, rules))?;
+        let next =
+            self.with_context(|partition, context| partition.with_in_sync_replicas(&request, context))?;
         self.apply_and_elect(Some(next));
         Ok(())
     }

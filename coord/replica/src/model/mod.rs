@@ -25,10 +25,10 @@ use schedule::run;
 use storage::planted::{Planted, PlantedBug};
 
 /// Reruns a failing seed with tracing, and panics with the end of the trace.
-fn fail(seed: u64, planted: Planted, problem: &str) -> ! {
+fn fail(seed: u64, planted: Planted, violation: &str) -> ! {
     let (_, trace) = run(seed, planted, true);
     let tail = trace.len().saturating_sub(120);
-    panic!("seed {seed}: {problem}\n{}", trace[tail..].join("\n"));
+    panic!("seed {seed}: {violation}\n{}", trace[tail..].join("\n"));
 }
 
 #[test]
@@ -41,7 +41,7 @@ fn no_schedule_breaks_an_invariant_and_everything_settles_once_faults_end() {
             Ok(counts) => {
                 counts.into_iter().for_each(|(event, count)| *totals.entry(event).or_insert(0) += count)
             }
-            Err(problem) => fail(seed, Planted::default(), &problem),
+            Err(violation) => fail(seed, Planted::default(), &violation),
         }
     }
     // A run in which nothing happens proves nothing.

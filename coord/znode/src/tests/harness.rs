@@ -9,7 +9,7 @@ use protocol::zookeeper::{
     ConnectRequest, ConnectResponse, ErrorCode, Event, EventKind, Op, OpCode, Reader, Reply, ReplyHeader,
     Request, Writer, xid,
 };
-use storage::clock::{MonotonicMs, ProvenWallClockMs, WallClockMs};
+use storage::clock::{MonotonicMs, ValidatedWallClockMs, WallClockMs};
 
 use super::super::{ConnectionId, Output, ZnodeCoordinator, ZnodeRecord, ZnodeSettings};
 
@@ -72,7 +72,7 @@ impl Server {
         Now {
             monotonic: MonotonicMs(self.now_ms),
             wall: WallClockMs(1_000_000 + self.now_ms + self.clock_ahead_ms),
-            proven: ProvenWallClockMs(1_000_000 + self.now_ms),
+            validated: ValidatedWallClockMs(1_000_000 + self.now_ms),
         }
     }
 

@@ -46,8 +46,8 @@ fn distinct_acls_and_indexed_paths_count_as_memory() {
     let with_node = server.core.stats().bytes;
     assert!(with_node > before + 10_000);
     for round in 0..3 {
-        let own = Acl { scheme: "digest".into(), id: format!("{round:0300}:x").into(), ..Acl::OPEN };
-        let change = Request::SetAcl { path: &path, acl: vec![Acl::OPEN, own], version: -1 };
+        let distinct_acl = Acl { scheme: "digest".into(), id: format!("{round:0300}:x").into(), ..Acl::OPEN };
+        let change = Request::SetAcl { path: &path, acl: vec![Acl::OPEN, distinct_acl], version: -1 };
         server.call(&client, &change, |_| ()).unwrap();
         assert!((300..900).contains(&(server.core.stats().bytes - with_node)));
     }

@@ -62,7 +62,7 @@ fn only_the_connection_that_restored_a_read_only_parent_adds_children() {
 }
 
 #[test]
-fn replacing_a_node_needs_the_permissions_for_all_that_it_changes() {
+fn replacing_a_node_needs_a_permission_for_each_change() {
     let mut server = Server::new();
     let (importer, other) = (server.connect(), server.connect());
     for (path, permissions) in

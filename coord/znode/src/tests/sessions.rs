@@ -11,17 +11,17 @@ fn request(session_id: i64, password: &[u8]) -> ConnectRequest<'_> {
 #[test]
 fn pings_keep_a_session_alive_and_an_idle_one_expires_with_its_nodes() {
     let mut server = Server::new();
-    let (quiet, alive) = (server.connect(), server.connect());
+    let (idle, alive) = (server.connect(), server.connect());
     for path in ["/a", "/b"] {
-        server.create(&quiet, path, 1).unwrap();
+        server.create(&idle, path, 1).unwrap();
     }
     for _ in 0..10 {
         server.advance(3_000);
         server.call(&alive, &Request::Ping, |_| ()).unwrap();
     }
     assert!(!server.exists(&alive, "/a", false) && !server.exists(&alive, "/b", false));
-    assert_eq!(server.closed, [quiet.connection]);
-    let (connection, response) = server.connect_with(&request(quiet.session, &quiet.password));
+    assert_eq!(server.closed, [idle.connection]);
+    let (connection, response) = server.connect_with(&request(idle.session, &idle.password));
     let response = response.unwrap();
     assert_eq!((response.session, response.timeout_ms, response.password), (0, 0, vec![0; 16]));
     assert!(server.closed.contains(&connection));
@@ -115,9 +115,9 @@ fn no_client_observes_an_uncommitted_change() {
     assert!(server.receive(&writer).is_none());
     server.send(&reader, 1, &Request::Exists { path: "/new", watch: false });
     assert!(server.receive(&reader).is_none(), "the read depends on an uncommitted write");
-    let bystander = &writer;
-    server.send(bystander, 2, &Request::Ping);
-    assert!(server.receive(bystander).is_none(), "responses keep their order");
+    let same_client = &writer;
+    server.send(same_client, 2, &Request::Ping);
+    assert!(server.receive(same_client).is_none(), "responses keep their order");
     server.commit();
     assert_eq!(
         [server.receive(&writer), server.receive(&reader)].map(|response| response.unwrap().0.xid),

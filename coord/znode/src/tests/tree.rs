@@ -131,9 +131,15 @@ fn an_acl_grants_access_only_to_matching_clients() {
     let auth = Request::Auth { scheme: "digest", credentials: b"user:secret" };
     server.send(&owner, -4, &auth);
     assert_eq!(server.receive(&owner).unwrap().0.xid, -4);
-    let own = Acl { permissions: permission::ALL, scheme: "auth".into(), id: "".into() };
-    let op =
-        Op::Create { kind: OpCode::CREATE, path: "/own", data: None, acl: vec![own], flags: 0, ttl_ms: None };
+    let creator_acl = Acl { permissions: permission::ALL, scheme: "auth".into(), id: "".into() };
+    let op = Op::Create {
+        kind: OpCode::CREATE,
+        path: "/own",
+        data: None,
+        acl: vec![creator_acl],
+        flags: 0,
+        ttl_ms: None,
+    };
     server.call(&owner, &Request::Op(op), |_| ()).unwrap();
     let read = Request::GetData { path: "/own", watch: true };
     assert!(server.call(&owner, &read, |_| ()).is_ok());
@@ -216,13 +222,13 @@ fn small_requests_cannot_allocate_gigabytes() {
     let credentials = format!("{}:password", "u".repeat(60_000));
     let login = Request::Auth { scheme: "digest", credentials: credentials.as_bytes() };
     server.call(&client, &login, |_| ()).unwrap();
-    let own = |entries| Request::SetAcl {
+    let set_creator_acl = |entries| Request::SetAcl {
         path: "/large",
         acl: vec![Acl { scheme: "auth".into(), ..Acl::OPEN }; entries],
         version: -1,
     };
-    assert_eq!(server.call(&client, &own(2), |_| ()), Err(ErrorCode::INVALID_ACL));
-    server.call(&client, &own(1), |_| ()).unwrap();
+    assert_eq!(server.call(&client, &set_creator_acl(2), |_| ()), Err(ErrorCode::INVALID_ACL));
+    server.call(&client, &set_creator_acl(1), |_| ()).unwrap();
     let writes = Request::Multi(vec![Op::SetData { path: "/large", data: None, version: -1 }; 100]);
     assert_eq!(server.call(&client, &writes, first_rejected), Ok(Some(70)));
 

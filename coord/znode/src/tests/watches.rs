@@ -96,8 +96,8 @@ fn an_acl_change_fires_no_watch_and_events_need_the_read_permission() {
     let (client, other) = (server.connect(), server.connect());
     server.create(&client, "/a", 0).unwrap();
     assert!(server.exists(&client, "/a", true));
-    let closed = protocol::zookeeper::Acl { permissions: 2 | 16, ..protocol::zookeeper::Acl::OPEN };
-    server.call(&other, &Request::SetAcl { path: "/a", acl: vec![closed], version: -1 }, |_| ()).unwrap();
+    let unreadable = protocol::zookeeper::Acl { permissions: 2 | 16, ..protocol::zookeeper::Acl::OPEN };
+    server.call(&other, &Request::SetAcl { path: "/a", acl: vec![unreadable], version: -1 }, |_| ()).unwrap();
     server.set(&other, "/a", b"").unwrap();
     assert_eq!(server.receive(&client), None);
 }

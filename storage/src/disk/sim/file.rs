@@ -28,7 +28,7 @@ impl SimFile {
         (state.inodes[&self.id].modified_ms, state.is_hard_linked(self.id))
     }
 
-    fn fail(&self, op: impl Into<DiskOperation>) -> impl FnOnce(io::Error) -> DiskError + '_ {
+    fn error_mapper(&self, op: impl Into<DiskOperation>) -> impl FnOnce(io::Error) -> DiskError + '_ {
         let op = op.into();
         move |source| DiskError::new(op, &self.path, source)
     }
@@ -47,24 +47,26 @@ impl DiskFile for SimFile {
         let change_id = {
             let state = &mut *self.disk.state.borrow_mut();
             let change = Change::Write { pos, data: buf.slice(..len).to_vec() };
-            self.check_writable().and_then(|()| state.begin_mutation()).map_err(self.fail("write"))?;
-            state.inject_fault(SimOp::Write).map_err(self.fail("write"))?;
+            self.check_writable()
+                .and_then(|()| state.begin_mutation())
+                .map_err(self.error_mapper("write"))?;
+            state.inject_fault(SimOp::Write).map_err(self.error_mapper("write"))?;
             if state
                 .cow_extension
                 .is_some_and(|e| self.path.extension().is_some_and(|extension| extension == e))
             {
-                return Err(self.fail("write")(io::ErrorKind::StorageFull.into()));
+                return Err(self.error_mapper("write")(io::ErrorKind::StorageFull.into()));
             }
             // From here on the data may reach the disk, even if the machine crashes during this operation.
             state.change(self.id, change, false)
         };
         self.disk.delay(SimOp::Write).await;
         let state = &mut *self.disk.state.borrow_mut();
-        state.check_alive().map_err(self.fail("write"))?;
-        let written_through = self.mode.dsync && !state.lying_sync;
+        state.check_alive().map_err(self.error_mapper("write"))?;
+        let written_through = self.mode.dsync && !state.ignores_syncs;
         let inode = state.inode(self.id);
         for pending in inode.unsynced.iter_mut().filter(|pending| pending.id == change_id) {
-            pending.returned = true;
+            pending.completed = true;
         }
         if written_through {
             inode.mark_durable(|pending| pending.id == change_id);
@@ -75,7 +77,10 @@ impl DiskFile for SimFile {
     async fn read_at(&self, pos: u64, len: usize) -> DiskResult<Bytes> {
         self.disk.delay(SimOp::Read).await;
         let state = &mut *self.disk.state.borrow_mut();
-        state.check_alive().and_then(|()| state.inject_fault(SimOp::Read)).map_err(self.fail("read"))?;
+        state
+            .check_alive()
+            .and_then(|()| state.inject_fault(SimOp::Read))
+            .map_err(self.error_mapper("read"))?;
         let content = &state.inode(self.id).current;
         let start = (pos as usize).min(content.len());
         let end = (start + len).min(content.len());
@@ -88,21 +93,21 @@ impl DiskFile for SimFile {
             state
                 .begin_mutation()
                 .and_then(|()| state.inject_fault(SimOp::Sync))
-                .map_err(self.fail(DiskOperation::Sync("sync")))?;
-            state.check_alive().map_err(self.fail(DiskOperation::Sync("sync")))?;
-            let returned = |pending: &&PendingChange| pending.returned;
+                .map_err(self.error_mapper(DiskOperation::Sync("sync")))?;
+            state.check_alive().map_err(self.error_mapper(DiskOperation::Sync("sync")))?;
+            let is_completed = |pending: &&PendingChange| pending.completed;
             state
                 .inode(self.id)
                 .unsynced
                 .iter()
-                .filter(returned)
+                .filter(is_completed)
                 .map(|pending| pending.id)
                 .collect::<BTreeSet<_>>()
         };
         self.disk.delay(SimOp::Sync).await;
         let state = &mut *self.disk.state.borrow_mut();
-        state.check_alive().map_err(self.fail(DiskOperation::Sync("sync")))?;
-        if !state.lying_sync {
+        state.check_alive().map_err(self.error_mapper(DiskOperation::Sync("sync")))?;
+        if !state.ignores_syncs {
             state.inode(self.id).mark_durable(|pending| covered.contains(&pending.id));
         }
         Ok(())
@@ -128,7 +133,7 @@ impl DiskFile for SimFile {
     async fn len(&self) -> DiskResult<u64> {
         self.disk.delay(SimOp::Meta).await;
         let state = &mut *self.disk.state.borrow_mut();
-        state.check_alive().map_err(self.fail("stat"))?;
+        state.check_alive().map_err(self.error_mapper("stat"))?;
         Ok(state.inode(self.id).current.len() as u64)
     }
 

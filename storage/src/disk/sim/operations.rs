@@ -75,8 +75,8 @@ impl Disk for SimDisk {
                     listing.content = Some(opened.read_at(0, BLOCK).await?.to_vec());
                 }
                 let (name, bytes) = (entry.name, opened.len().await?);
-                let (modified_ms, is_shared) = opened.status();
-                listing.files.push(ScannedFile { name, bytes, modified_ms, is_hard_linked: is_shared });
+                let (modified_ms, is_hard_linked) = opened.status();
+                listing.files.push(ScannedFile { name, bytes, modified_ms, is_hard_linked });
             }
             listings.push(listing);
         }
@@ -192,7 +192,7 @@ impl Disk for SimDisk {
 
     async fn sync_dir(&self, dir: &Path) -> DiskResult<()> {
         self.meta(DiskOperation::Sync("sync directory"), dir, |state| {
-            if !state.lying_sync {
+            if !state.ignores_syncs {
                 // The file system has a single journal, so a commit also persists all earlier namespace
                 // changes.
                 for change in std::mem::take(&mut state.unsynced_names) {
@@ -219,13 +219,13 @@ impl Disk for SimDisk {
                 .and_then(|()| state.check_alive());
             result.map_err(fail)?;
             let pending = state.inodes.values().flat_map(|inode| &inode.unsynced);
-            let covered: BTreeSet<_> = pending.filter(|p| p.returned).map(|p| p.id).collect();
+            let covered: BTreeSet<_> = pending.filter(|p| p.completed).map(|p| p.id).collect();
             (covered, state.unsynced_names.len())
         };
         self.delay(SimOp::Sync).await;
         let state = &mut *self.state.borrow_mut();
         state.check_alive().map_err(fail)?;
-        if !state.lying_sync {
+        if !state.ignores_syncs {
             // A concurrent directory sync may have persisted some of the changes already.
             let names = names.min(state.unsynced_names.len());
             for change in state.unsynced_names.drain(..names).collect::<Vec<_>>() {

@@ -14,7 +14,7 @@ use std::{
 
 const SURVIVALS: [Survival; 3] = [Survival::Nothing, Survival::AnySubset, Survival::Everything];
 
-fn load(seed: u64, unsynced_tenths: u64) -> Workload {
+fn workload(seed: u64, unsynced_tenths: u64) -> Workload {
     Workload {
         seed,
         rounds: 25,
@@ -38,7 +38,7 @@ fn crash_and_restart(
     disk.crash_at(crash_at);
     for run in 0..4 {
         // Errors are expected once the disk has stopped, for example while the journal was being opened.
-        match open_and_run(&disk, &model, load(crash_at + run, unsynced_tenths)) {
+        match open_and_run(&disk, &model, workload(crash_at + run, unsynced_tenths)) {
             Err(violation) if !disk.has_stopped() => return Err(format!("run{run}: {violation}")),
             Ok(Err(error)) if !disk.has_stopped() => return Err(format!("run{run}: {error}")),
             _ => {}
@@ -60,7 +60,9 @@ fn crash_and_restart(
 fn operations_per_run(unsynced_tenths: u64) -> u64 {
     let model: SharedModel = Rc::new(RefCell::new(Default::default()));
     let disk = SimDisk::new(1);
-    open_and_run(&disk, &model, load(1, unsynced_tenths)).expect("invariants hold").expect("a healthy disk");
+    open_and_run(&disk, &model, workload(1, unsynced_tenths))
+        .expect("invariants hold")
+        .expect("a healthy disk");
     disk.operations()
 }
 
@@ -93,9 +95,7 @@ fn lost_unsynced_commits_leave_no_gaps_and_are_not_reported_as_damage() {
 #[test]
 fn these_tests_detect_a_disk_that_ignores_syncs() {
     let detected = (10..80)
-        .filter(|crash_at| {
-            crash_and_restart(*crash_at, Survival::Nothing, 0, SimDisk::lie_about_syncs).is_err()
-        })
+        .filter(|crash_at| crash_and_restart(*crash_at, Survival::Nothing, 0, SimDisk::ignore_syncs).is_err())
         .count();
     assert!(detected > 50, "{detected} of 70 runs detected the ignored syncs");
 }
@@ -108,7 +108,7 @@ fn a_disk_error_in_any_operation_is_fatal_and_loses_no_acknowledged_data() {
             let model: SharedModel = Rc::new(RefCell::new(Default::default()));
             let disk = SimDisk::new(successes);
             disk.fail_after(op, successes);
-            let outcome = open_and_run(&disk, &model, load(successes, 3));
+            let outcome = open_and_run(&disk, &model, workload(successes, 3));
             let has_failed = model.borrow().failed.is_some();
             if let Ok(outcome) = &outcome {
                 assert!(!has_failed || outcome.is_err(), "{op:?} {successes}: a waiter was not notified");
@@ -127,18 +127,18 @@ fn a_disk_error_in_any_operation_is_fatal_and_loses_no_acknowledged_data() {
 #[test]
 fn the_sweeps_reach_pipelined_commits() {
     let model = SharedModel::default();
-    open_and_run(&SimDisk::new(1), &model, Workload { rounds: 100, ..load(2, 0) }).unwrap().unwrap();
+    open_and_run(&SimDisk::new(1), &model, Workload { rounds: 100, ..workload(2, 0) }).unwrap().unwrap();
     assert!(model.borrow().overlapped > 0);
 }
 
 #[test]
 fn a_commit_that_overtakes_its_predecessor_is_not_acknowledged_and_does_not_survive_alone() {
     let (disk, model) = (SimDisk::new(1), SharedModel::default());
-    let (paced, shared) = (disk.clone(), model.clone());
+    let (slow_disk, shared) = (disk.clone(), model.clone());
     let pipelined = JournalConfig { pipelining: Pipelining::Always, ..config() };
     with_journal(&disk, pipelined, &model, |journal, _| async move {
         let is_first = Cell::new(true);
-        paced.set_latency(move |op| match op == SimOp::Write && is_first.replace(false) {
+        slow_disk.set_latency(move |op| match op == SimOp::Write && is_first.replace(false) {
             true => pending().boxed_local(),
             false => ready(()).boxed_local(),
         });
@@ -158,6 +158,6 @@ fn a_commit_that_overtakes_its_predecessor_is_not_acknowledged_and_does_not_surv
     let has_payload = |content: Vec<u8>| content.windows(50).any(|bytes| bytes == [7; 50]);
     assert!(journal_files(&disk).iter().any(|path| has_payload(disk.content(path).unwrap())));
     assert_eq!(verify(&disk, &model).unwrap(), []);
-    open_and_run(&disk, &model, Workload { rounds: 1, ..load(1, 0) }).unwrap().unwrap();
+    open_and_run(&disk, &model, Workload { rounds: 1, ..workload(1, 0) }).unwrap().unwrap();
     verify(&disk.crash(Survival::Nothing, 1), &model).unwrap();
 }

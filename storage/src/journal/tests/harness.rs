@@ -75,8 +75,8 @@ pub(crate) struct Model {
 pub(crate) type SharedModel = Rc<RefCell<Model>>;
 
 impl Model {
-    fn event(&mut self, event: JournalEvent) {
-        match event {
+    fn on_event(&mut self, on_event: JournalEvent) {
+        match on_event {
             JournalEvent::Started(commit) => self.last_commit = Some(commit),
             JournalEvent::Done(commit) => {
                 let newest = self.last_commit.as_ref().unwrap().seq;
@@ -158,7 +158,7 @@ pub(crate) fn with_journal<R: 'static, F: Future<Output = R> + 'static>(
         let scanned = read_all(&mut scan).await.map_err(|error| error.to_string())?;
         model.borrow_mut().check(&scanned, &scan)?;
         let observed = model.clone();
-        journal.set_observer(move |event| observed.borrow_mut().event(event));
+        journal.set_observer(move |event| observed.borrow_mut().on_event(event));
         let running = journal.clone();
         spawner
             .spawn_local(async move {
@@ -250,17 +250,20 @@ pub(crate) struct Workload {
 pub(crate) async fn run_workload(
     journal: Journal<SimDisk>,
     model: SharedModel,
-    load: Workload,
+    workload: Workload,
 ) -> Result<(), JournalError> {
-    let mut random = Random(load.seed);
-    let mut offset = 1000 * load.seed as i64 % 1_000_000;
-    for _ in 0..load.rounds {
+    let mut random = Random(workload.seed);
+    let mut offset = 1000 * workload.seed as i64 % 1_000_000;
+    for _ in 0..workload.rounds {
         let mut last = CommitSeq::NONE;
         for _ in 0..1 + random.below(3) {
-            let len = random.below(load.max_payload_bytes) as usize;
+            let len = random.below(workload.max_payload_bytes) as usize;
             let payload: Vec<u8> = (0..len).map(|i| (i as u64 ^ random.0) as u8).collect();
-            let durability =
-                if random.below(10) < load.unsynced_tenths { Durability::Write } else { Durability::Sync };
+            let durability = if random.below(10) < workload.unsynced_tenths {
+                Durability::Write
+            } else {
+                Durability::Sync
+            };
             let header = batch_header(partition(random.below(6)), offset);
             offset += 1;
             last = append_or_flush(&journal, &model, header, durability, &payload).await?.commit;
@@ -268,8 +271,8 @@ pub(crate) async fn run_workload(
         match random.below(8) {
             0..=3 => journal.durable(last).await?,
             4 => {
-                let (target, end) = (journal.durable_end(), random.below(4));
-                release(&journal, &model, CommitSeq(target.0.saturating_sub(end)).max(CommitSeq::NONE));
+                let (target, lag) = (journal.durable_end(), random.below(4));
+                release(&journal, &model, CommitSeq(target.0.saturating_sub(lag)).max(CommitSeq::NONE));
             }
             5 => {
                 let target = journal.durable_end();
@@ -281,7 +284,7 @@ pub(crate) async fn run_workload(
         }
     }
     journal.durable(journal.last_appended()).await?;
-    if load.shuts_down {
+    if workload.shuts_down {
         journal.shutdown().await?;
         let mut model = model.borrow_mut();
         model.guaranteed = journal.last_appended();
@@ -294,12 +297,12 @@ pub(crate) async fn run_workload(
 pub(crate) fn open_and_run(
     disk: &SimDisk,
     model: &SharedModel,
-    load: Workload,
+    workload: Workload,
 ) -> Result<Result<(), JournalError>, String> {
     let shared = model.clone();
-    let pipelining = if load.seed % 4 < 2 { Pipelining::Off } else { Pipelining::Always };
+    let pipelining = if workload.seed % 4 < 2 { Pipelining::Off } else { Pipelining::Always };
     with_journal(disk, JournalConfig { pipelining, ..config() }, model, move |journal, _| {
-        run_workload(journal, shared, load)
+        run_workload(journal, shared, workload)
     })
 }
 

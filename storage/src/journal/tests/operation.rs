@@ -138,12 +138,12 @@ fn a_ring_that_is_released_in_time_recycles_its_files_without_growing() {
 }
 
 #[test]
-fn a_new_file_is_zeroed_only_while_appends_leave_time_for_it() {
+fn a_new_file_is_zero_filled_only_until_the_ring_needs_it() {
     const FILE_BYTES: u64 = 8 << 20;
     let writes_for_third_file = |filled_bytes: u64| {
         let (disk, model, writes) = (SimDisk::new(5), model(), Rc::new(std::cell::Cell::new(0)));
         let config = JournalConfig { file_bytes: FILE_BYTES, ..config() };
-        let (shared, paced_disk, counter) = (model.clone(), disk.clone(), writes.clone());
+        let (shared, observed_disk, counter) = (model.clone(), disk.clone(), writes.clone());
         with_journal(&disk, config, &model, move |journal, _| async move {
             let commit = async |offset, bytes| {
                 let (header, payload) = (batch_header(partition(0), offset), vec![1; bytes as usize]);
@@ -152,7 +152,7 @@ fn a_new_file_is_zeroed_only_while_appends_leave_time_for_it() {
                 journal.durable(appended.commit).await.expect("a healthy disk");
             };
             commit(0, FILE_BYTES / 8 * 7).await;
-            paced_disk.set_latency(move |operation| {
+            observed_disk.set_latency(move |operation| {
                 counter.update(|writes| writes + u64::from(operation == SimOp::Write));
                 async {}.boxed_local()
             });

@@ -69,7 +69,7 @@ struct BatchSelection {
     /// Whether the next batch exceeds the read's size or offset limit.
     is_full: bool,
     /// The validation error of the batch at `end`, if any.
-    problem: Option<&'static str>,
+    error: Option<&'static str>,
 }
 
 /// Verifies the batches of one read, in order.
@@ -92,7 +92,7 @@ fn select_batches<D: Disk>(
 ) -> BatchSelection {
     let state = verifier.log.state.borrow();
     let mut selection =
-        BatchSelection { start, end: start, next_offset: params.from, is_full: false, problem: None };
+        BatchSelection { start, end: start, next_offset: params.from, is_full: false, error: None };
     while selection.end < bytes.len()
         && let Ok(batch) = BatchView::parse(&bytes[selection.end..])
     {
@@ -106,13 +106,13 @@ fn select_batches<D: Disk>(
         // it.
         if !selection.is_full || bytes_before == 0 && fits {
             let following = &bytes[selection.end + batch.size()..];
-            selection.problem =
+            selection.error =
                 state.check_header(&batch, verifier.previous_end, &verifier.offsets, following).err();
             if selection.end + batch.size() > *verified {
-                selection.problem = selection.problem.or_else(|| state.check_checksum(&batch).err());
+                selection.error = selection.error.or_else(|| state.check_checksum(&batch).err());
             }
         }
-        if selection.is_full || selection.problem.is_some() {
+        if selection.is_full || selection.error.is_some() {
             break;
         }
         selection.end += batch.size();
@@ -203,10 +203,10 @@ impl<D: Disk> LogInner<D> {
                 outcome.next_offset = selection.next_offset;
                 shared.read_ahead.borrow_mut().record_read(read.key, buffer.start, position, read.now_ms);
             }
-            if let Some(problem) = selection.problem.filter(|_| outcome.slices.is_empty()) {
-                return Err(read.corruption_error(position, problem));
+            if let Some(reason) = selection.error.filter(|_| outcome.slices.is_empty()) {
+                return Err(read.corruption_error(position, reason));
             }
-            if selection.is_full || selection.problem.is_some() || position >= segment.size {
+            if selection.is_full || selection.error.is_some() || position >= segment.size {
                 break;
             }
             if outcome.slices.is_empty() {

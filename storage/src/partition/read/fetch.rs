@@ -76,7 +76,7 @@ impl LogState {
     /// Checks that clients can read the log, and that `offset` is in range.
     pub(crate) fn check_read(&self, offset: Offset) -> Result<(), ReadError> {
         self.check_available()?;
-        if let Some(reason) = self.incomplete_reason() {
+        if let Some(reason) = self.unavailable_reason() {
             return Err(ReadError::Offline(reason));
         }
         if offset < self.log_start || offset > self.log_end {

@@ -50,10 +50,10 @@ impl<D: Disk> PartitionLog<D> {
     /// available.
     fn download(&self, offset: Offset) -> Poll<Result<Reader, ReadError>> {
         let reader = ready!(self.reader(offset.next()))?;
-        let arrived = reader.demand(offset)?;
-        let window = self.inner.state.borrow_mut().tier_mut().cursors.window(offset, arrived.is_pending());
+        let readiness = reader.poll_batch(offset)?;
+        let window = self.inner.state.borrow_mut().tier_mut().cursors.window(offset, readiness.is_pending());
         reader.read_ahead(offset..reader.manifest.end.min(self.local_start_offset()), window);
-        arrived.map(|()| Ok(reader))
+        readiness.map(|()| Ok(reader))
     }
 
     /// Whether a read at `offset` would return nothing because its download is in progress.

@@ -121,7 +121,7 @@ mod tests {
     use super::*;
     use crate::disk::{OpenMode, SimDisk};
     use crate::partition::directory::write_file;
-    use crate::retained::Retained;
+    use crate::retained::RetainedFiles;
     use crate::store::disk_gates::DiskGates;
     use crate::types::{Offset, PartitionId, TopicIdPartition};
 
@@ -135,7 +135,7 @@ mod tests {
             write_file(&disk, &directory.join("log"), &batch).await.unwrap();
             let file = Rc::new(disk.open(&directory.join("log"), OpenMode::READ).await.unwrap());
             let retained =
-                Retained::load(disk, directory, Rc::new(DiskGates::new(None)), 0, Default::default());
+                RetainedFiles::load(disk, directory, Rc::new(DiskGates::new(None)), 0, Default::default());
             let id = TopicIdPartition::new(uuid::Uuid::nil(), PartitionId(0));
             let file = SegmentReader::new(file, retained.await.unwrap(), id, Offset::ZERO);
             assert!(may_allocate(&file, 0, batch.len()).await.unwrap());

@@ -133,7 +133,9 @@ impl<D: Disk> LogInner<D> {
     /// Returns the reason if some do not.
     pub(super) async fn replay_salvaged(&self) -> Result<Option<String>, RecoveryError> {
         for (path, bytes) in self.read_salvaged().await? {
-            if !self.state.borrow().records_integrity && self.contradicts_end(&bytes).await? {
+            if !self.state.borrow().has_integrity_checkpoints
+                && self.conflicts_with_last_batch(&bytes).await?
+            {
                 self.quarantine_salvaged(|name| path.ends_with(name)).await?;
                 continue;
             }
@@ -141,10 +143,10 @@ impl<D: Disk> LogInner<D> {
                 let state = self.state.borrow();
                 (state.log_end, state.leader_epochs.latest(), state.config.cleanup_compact)
             };
-            let (mut contiguous, mut problem) = (Vec::new(), None);
+            let (mut contiguous, mut error) = (Vec::new(), None);
             for batch in iter_batches(&bytes) {
                 let Ok(batch) = batch.and_then(|batch| batch.checked()) else {
-                    problem = Some(format!("{} is corrupt", path.display()));
+                    error = Some(format!("{} is corrupt", path.display()));
                     break;
                 };
                 let (base, batch_epoch) =
@@ -154,7 +156,7 @@ impl<D: Disk> LogInner<D> {
                     continue;
                 }
                 if base > end && (!is_compacted || self.state.borrow().damage.is_incomplete) {
-                    problem = Some(format!(
+                    error = Some(format!(
                         "{} continues at offset {base}, but the log ends at {end}",
                         path.display()
                     ));
@@ -167,8 +169,8 @@ impl<D: Disk> LogInner<D> {
                 self.append_as_segment(&contiguous).await?;
                 tracing::warn!(target: LOGGER, path = %path.display(), log_end_offset = end.0, "restored records that were salvaged from the journal");
             }
-            if problem.is_some() {
-                return Ok(problem);
+            if error.is_some() {
+                return Ok(error);
             }
         }
         Ok(None)
@@ -176,7 +178,7 @@ impl<D: Disk> LogInner<D> {
 
     /// Whether the log's last batch differs from the batch with that offset in `salvaged`, as after an older
     /// release has continued the log.
-    async fn contradicts_end(&self, salvaged: &[u8]) -> Result<bool, StorageError> {
+    async fn conflicts_with_last_batch(&self, salvaged: &[u8]) -> Result<bool, StorageError> {
         let (end, last, may_be_cleaned) = {
             let state = self.state.borrow();
             let last = state.segments.iter().rfind(|segment| segment.size > 0).copied();
@@ -227,7 +229,7 @@ impl<D: Disk> LogInner<D> {
         let fresh = {
             let state = self.state.borrow();
             let mut fresh = LogState::new(state.config.clone(), state.high_watermark_mode);
-            fresh.set_records_integrity(true);
+            fresh.set_has_integrity_checkpoints(true);
             // The journal's entries belong to the discarded log.
             fresh.skip_journal_through(u64::MAX);
             fresh

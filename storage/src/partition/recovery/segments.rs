@@ -49,7 +49,7 @@ const SUMMARY_BATCH_BYTES_MIN: usize = 4096;
 pub(crate) struct RecoveryHints {
     /// From this offset on, the journal contains all batches, and a
     /// [recycled](crate::partition::write::recycle) segment may contain stale data.
-    pub proven_end: Option<Offset>,
+    pub confirmed_end: Option<Offset>,
     /// An exclusive upper bound on the log's offsets in the journal.
     pub journal_end: Offset,
     /// The journal has the log from offset 0, so a gap between segments is a lost file even without a
@@ -91,7 +91,7 @@ impl<D: Disk> LogInner<D> {
         &self,
         checkpoint: Option<&PartitionCheckpoint>,
         directory: Option<DirScan>,
-        RecoveryHints { proven_end, journal_end, is_journaled, shutdown }: RecoveryHints,
+        RecoveryHints { confirmed_end, journal_end, is_journaled, shutdown }: RecoveryHints,
     ) -> Result<u64, RecoveryError> {
         let names = || directory.iter().flat_map(|listing| &listing.files).map(|file| file.name.as_str());
         // Salvaged files mean that the log was offline during an earlier run, whose journal is gone. Neither
@@ -129,13 +129,13 @@ impl<D: Disk> LogInner<D> {
             let closed = segments.partition_point(|segment| segment.base_offset < active.base_offset);
             self.mark_txn_indexes_for_rebuild(&mut segments[..closed], &indexed).await?;
         }
-        let records_integrity = self.state.borrow().records_integrity;
-        if let Some(checkpoint) = checkpoint.filter(|_| records_integrity) {
+        let has_integrity_checkpoints = self.state.borrow().has_integrity_checkpoints;
+        if let Some(checkpoint) = checkpoint.filter(|_| has_integrity_checkpoints) {
             self.reconcile_segments(&mut segments, checkpoint).await?;
         }
         // Only the last segment can have stale data: the others were trimmed before the roll.
         let last = segments.last().map(|last| last.base_offset).filter(|_| is_recycled);
-        let limit = |segment: &SegmentMeta| proven_end.filter(|_| Some(segment.base_offset) == last);
+        let limit = |segment: &SegmentMeta| confirmed_end.filter(|_| Some(segment.base_offset) == last);
         let active_file = {
             let mut state = self.state.borrow_mut();
             if let Some(checkpoint) = checkpoint {
@@ -167,7 +167,7 @@ impl<D: Disk> LogInner<D> {
         let mut scanned_bytes = 0;
         // A remainder of less than a block is usually padding, but may hold small batches. In format version
         // 1, the journal has those too. If a later segment exists, this one must be scanned completely.
-        let scan_threshold = if segments.is_empty() && !records_integrity { BLOCK as u64 } else { 1 };
+        let scan_threshold = if segments.is_empty() && !has_integrity_checkpoints { BLOCK as u64 } else { 1 };
         let scan_threshold = scan_threshold.min(self.shared.config.large_batch_bytes as u64);
         let has_more = |active: &SegmentMeta| active.size - self.active_bytes() >= scan_threshold;
         let may_continue = |active: &SegmentMeta| match shutdown {
@@ -186,13 +186,13 @@ impl<D: Disk> LogInner<D> {
             || self.findings.borrow().as_ref().is_some_and(|findings| findings.is_untrimmed)
             || segments.iter().any(|segment| segment.size > 0);
         let mut is_stale =
-            has_grown && shutdown == ShutdownKind::Clean && checkpoint.is_some() && records_integrity;
+            has_grown && shutdown == ShutdownKind::Clean && checkpoint.is_some() && has_integrity_checkpoints;
         // Retention and compaction may have left gaps since a stale checkpoint. A replicated log still
         // rejects gaps, because it can fetch the records again.
-        let is_dense = is_trusted && (!is_stale || self.state.borrow().can_reset());
+        let forbids_gaps = is_trusted && (!is_stale || self.state.borrow().can_reset());
         // Scan the segments created after the checkpoint, or all of them if there is no checkpoint.
         let mut partly_read = None;
-        let salvages = !is_dense && records_integrity && !self.state.borrow().can_reset();
+        let salvages = !forbids_gaps && has_integrity_checkpoints && !self.state.borrow().can_reset();
         for segment in segments {
             let follows_damage =
                 salvages && segment.size > 0 && segment.base_offset > self.state.borrow().written_end;
@@ -200,7 +200,7 @@ impl<D: Disk> LogInner<D> {
                 Box::pin(self.recover_corrupt_segment(&previous, segment.base_offset)).await?;
             }
             let written_end = self.state.borrow().written_end;
-            let is_contiguous = match is_dense {
+            let is_contiguous = match forbids_gaps {
                 true => segment.base_offset == written_end,
                 false => partly_read.is_none() && segment.base_offset >= written_end,
             };
@@ -210,7 +210,8 @@ impl<D: Disk> LogInner<D> {
                     // only after a checkpoint.
                     let is_unexplained =
                         segment.size > 0 && segment.base_offset > written_end.max(journal_end);
-                    is_stale |= is_unexplained && shutdown == ShutdownKind::Crash && records_integrity;
+                    is_stale |=
+                        is_unexplained && shutdown == ShutdownKind::Crash && has_integrity_checkpoints;
                     self.record_stray(segment.base_offset);
                     continue;
                 }
@@ -222,7 +223,8 @@ impl<D: Disk> LogInner<D> {
             }
             self.state.borrow_mut().add_recovered_segment(segment);
             self.update_findings(|findings| findings.unsynced.push(segment.base_offset));
-            let (bytes, complete) = self.recover_active_tail(segment.size, limit(&segment), is_dense).await?;
+            let (bytes, complete) =
+                self.recover_active_tail(segment.size, limit(&segment), forbids_gaps).await?;
             scanned_bytes += bytes;
             partly_read = (!complete).then_some(segment);
         }
@@ -231,10 +233,10 @@ impl<D: Disk> LogInner<D> {
                 "its segments are newer than its checkpoint. Was a part of a backup restored?",
             );
         }
-        if has_salvaged && let Some(problem) = self.replay_salvaged().await? {
-            match records_integrity {
-                true => self.mark_incomplete(&problem),
-                false => return Err(RecoveryError::Damaged(problem)),
+        if has_salvaged && let Some(reason) = self.replay_salvaged().await? {
+            match has_integrity_checkpoints {
+                true => self.mark_incomplete(&reason),
+                false => return Err(RecoveryError::Damaged(reason)),
             }
         }
         self.state.borrow_mut().on_segments_recovered();
@@ -330,15 +332,18 @@ impl<D: Disk> LogInner<D> {
         &self,
         file_bytes: u64,
         limit: Option<Offset>,
-        is_dense: bool,
+        forbids_gaps: bool,
     ) -> Result<(u64, bool), RecoveryError> {
         let active = *self.state.borrow().segments.last().expect("there is an active segment");
         let file = self.reader(self.segment_for_writing(active.base_offset).await?, active.base_offset);
         let scanned = scan_batches(&file, active.size, file_bytes, |_, batch| {
             let state = &mut *self.state.borrow_mut();
             let base_offset = Offset(batch.base_offset());
-            let follows =
-                if is_dense { base_offset == state.written_end } else { base_offset >= state.written_end };
+            let follows = if forbids_gaps {
+                base_offset == state.written_end
+            } else {
+                base_offset >= state.written_end
+            };
             let is_beyond = limit.is_some_and(|limit| base_offset >= limit);
             if !follows || is_beyond || batch.last_offset() < base_offset.0 || batch.check_crc().is_err() {
                 return ControlFlow::Break(());
@@ -378,7 +383,7 @@ pub(super) fn segments_in(files: &[ScannedFile], extension: &str) -> Vec<Segment
         max_timestamp: None,
         created_ms: file.modified_ms,
         modified_ms: file.modified_ms,
-        is_shared: file.is_hard_linked,
+        is_hard_linked: file.is_hard_linked,
         has_aborted: indexed.contains(&base_offset),
         ..SegmentMeta::new(base_offset)
     };

@@ -34,7 +34,7 @@ pub(crate) struct Damage {
     /// The segments below this offset must be replaced with the leader's. Set when a compacted log is stale,
     /// or was repaired with records from another replica, which may have retained or removed different
     /// tombstones.
-    pub mixed_below: Offset,
+    pub resync_below: Offset,
     /// Whether acknowledged records may be missing from the log's tail.
     pub is_incomplete: bool,
 }
@@ -73,8 +73,8 @@ impl Damage {
 
     /// Returns the damage that remains if the log keeps only the offsets in `range`.
     pub(crate) fn restricted_to(&self, range: Range<Offset>) -> Damage {
-        let mixed_below = if range.is_empty() { Offset::ZERO } else { self.mixed_below.min(range.end) };
-        Damage { missing: self.missing_within(range).collect(), mixed_below, ..*self }
+        let resync_below = if range.is_empty() { Offset::ZERO } else { self.resync_below.min(range.end) };
+        Damage { missing: self.missing_within(range).collect(), resync_below, ..*self }
     }
 }
 
@@ -88,15 +88,15 @@ pub struct LogDamage {
     /// Whether acknowledged records may be missing from the log's tail.
     pub is_incomplete: bool,
     /// Whether segments of a compacted log must be replaced with the leader's.
-    pub is_mixed: bool,
+    pub needs_resync: bool,
 }
 
 impl LogFields {
     pub(crate) fn is_damaged(&self) -> bool {
-        let Damage { missing, mixed_below, is_incomplete } = &self.damage;
+        let Damage { missing, resync_below, is_incomplete } = &self.damage;
         *is_incomplete
             || !missing.is_empty()
-            || *mixed_below > Offset::ZERO
+            || *resync_below > Offset::ZERO
             || self.needs_checkpoint_for_repair()
     }
 
@@ -107,7 +107,7 @@ impl LogFields {
 
     /// Whether a log that cannot be opened may be quarantined and replicated again.
     pub(crate) fn can_reset(&self) -> bool {
-        self.records_integrity && self.high_watermark_mode == HighWatermarkMode::Replicated
+        self.has_integrity_checkpoints && self.high_watermark_mode == HighWatermarkMode::Replicated
     }
 
     /// Iterates over the segments and their offset ranges.
@@ -133,7 +133,7 @@ impl LogFields {
 
     /// The reason to reject client reads and appends, if the log is incomplete or is being loaded from tiered
     /// storage.
-    pub(crate) fn incomplete_reason(&self) -> Option<Rc<str>> {
+    pub(crate) fn unavailable_reason(&self) -> Option<Rc<str>> {
         if self.is_unverified() {
             return Some("it is being loaded from tiered storage".into());
         }
@@ -226,7 +226,7 @@ impl<D: Disk> PartitionLog<D> {
                 .map(|(_, range)| range)
                 .collect(),
             is_incomplete: state.damage.is_incomplete,
-            is_mixed: state.damage.mixed_below > Offset::ZERO,
+            needs_resync: state.damage.resync_below > Offset::ZERO,
         }
     }
 }

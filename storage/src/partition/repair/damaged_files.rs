@@ -34,7 +34,7 @@ pub(crate) const SALVAGED_SUFFIX: &str = "salvaged";
 pub(crate) const DAMAGED_SUFFIX: &str = ".damaged";
 const LOST_SUFFIX: &str = ".lost";
 /// The maximum number of quarantined versions of one segment.
-const KEPT_VERSIONS_MAX: usize = 16;
+const QUARANTINED_VERSIONS_MAX: usize = 16;
 
 /// Whether a file holds batches salvaged from the journal.
 pub(crate) fn is_salvaged(name: &str) -> bool {
@@ -249,7 +249,7 @@ impl<D: Disk> LogInner<D> {
     ) -> Result<(), StorageError> {
         let (disk, path) = (&self.shared.disk, self.segment_file(base_offset, "log"));
         self.state.borrow_mut().set_has_damaged_files(true);
-        for number in 0..KEPT_VERSIONS_MAX {
+        for number in 0..QUARANTINED_VERSIONS_MAX {
             let suffix =
                 if number == 0 { format!("log{extension}") } else { format!("log.{number}{extension}") };
             match disk.hard_link(&path, &self.segment_file(base_offset, &suffix)).await {

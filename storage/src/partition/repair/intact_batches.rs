@@ -117,11 +117,11 @@ impl<'a, D: Disk> IntactBatches<'a, D> {
             });
         }
         let chunk = self.read_batches(self.position, throttle).await?;
-        let (mut at, mut problem) = (0, "no record batch is readable here");
+        let (mut at, mut damage_reason) = (0, "no record batch is readable here");
         while let Ok(batch) = BatchView::parse(&chunk[at..]) {
             let previous_end = (!self.follows_damage).then_some(self.next_offset);
             if let Err(reason) = self.check(&batch, previous_end, &chunk[at + batch.size()..]) {
-                problem = reason;
+                damage_reason = reason;
                 break;
             }
             (at, self.next_offset, self.follows_damage) =
@@ -130,7 +130,7 @@ impl<'a, D: Disk> IntactBatches<'a, D> {
         self.position += at as u64;
         self.is_at_damage = at == 0;
         Ok(if at == 0 {
-            ScanItem::Damage(self.position, problem)
+            ScanItem::Damage(self.position, damage_reason)
         } else {
             ScanItem::Batches(chunk.slice(..at))
         })

@@ -77,18 +77,18 @@ impl<D: Disk> ShardStore<D> {
                 self.rewrite(log, segment.base_offset, source, false).await?;
             }
         }
-        self.align_with_leader(log, source).await
+        self.resync_with_leader(log, source).await
     }
 
     /// Replaces the segments below `resync_below` with the leader's records, in order, once the log has no
     /// other damage.
-    async fn align_with_leader(
+    async fn resync_with_leader(
         &self,
         log: &Rc<LogInner<D>>,
         source: &impl RecordSource,
     ) -> Result<(), ReadError> {
-        let mixed_below = log.state.borrow().damage.mixed_below;
-        if mixed_below == Offset::ZERO || log.next_damaged(Offset::ZERO).is_some() {
+        let resync_below = log.state.borrow().damage.resync_below;
+        if resync_below == Offset::ZERO || log.next_damaged(Offset::ZERO).is_some() {
             return Ok(());
         }
         let mut from = Offset::ZERO;
@@ -97,7 +97,7 @@ impl<D: Disk> ShardStore<D> {
                 .state
                 .borrow()
                 .segment_ranges()
-                .find(|(segment, _)| (from..mixed_below).contains(&segment.base_offset));
+                .find(|(segment, _)| (from..resync_below).contains(&segment.base_offset));
             let Some((segment, offsets)) = next.filter(|(_, offsets)| !offsets.is_empty()) else { break };
             from = offsets.end;
             let is_available = match source.fetch_from_leader(offsets.clone()).await {
@@ -109,7 +109,7 @@ impl<D: Disk> ShardStore<D> {
                 return Ok(());
             }
         }
-        self.keep_mixed(&PartitionLog { inner: log.clone() }).await
+        self.clear_resync(&PartitionLog { inner: log.clone() }).await
     }
 
     /// Schedules a resync of a stale compacted log with the leader, because other replicas may have removed
@@ -130,7 +130,7 @@ impl<D: Disk> ShardStore<D> {
         self.flush().await?;
         self.checkpoint_log(&log.inner, |state| {
             let end = state.written_end;
-            state.update_damage(|damage| damage.mixed_below = end);
+            state.update_damage(|damage| damage.resync_below = end);
         })
         .await
     }
@@ -140,9 +140,9 @@ impl<D: Disk> ShardStore<D> {
     ///
     /// # Errors
     /// The checkpoint cannot be written.
-    pub async fn keep_mixed(&self, log: &PartitionLog<D>) -> Result<(), ReadError> {
+    pub async fn clear_resync(&self, log: &PartitionLog<D>) -> Result<(), ReadError> {
         self.checkpoint_log(&log.inner, |state| {
-            state.update_damage(|damage| damage.mixed_below = Offset::ZERO)
+            state.update_damage(|damage| damage.resync_below = Offset::ZERO)
         })
         .await
     }
@@ -173,7 +173,7 @@ impl<D: Disk> ShardStore<D> {
         };
         let swapped = async {
             let is_complete = match from_leader {
-                true => rewrite.copy_leader(&segment, source).await?,
+                true => rewrite.copy_from_leader(&segment, source).await?,
                 false => rewrite.merge(&segment, source).await?,
             };
             if !is_complete {
@@ -187,7 +187,7 @@ impl<D: Disk> ShardStore<D> {
                 self.shared.disk.set_modified(&path, new.modified_ms).await?;
             }
             // An omitted transaction index is rebuilt on demand.
-            let keeps_index = segment.has_aborted && !from_leader && !outcome.is_mixed;
+            let keeps_index = segment.has_aborted && !from_leader && !outcome.needs_resync;
             let aborted = if keeps_index { log.read_txn_index(&segment, offsets.end).await? } else { None };
             new.has_aborted = has_abort_marker || segment.has_aborted && !outcome.missing.is_empty();
             let content = NewSegment {
@@ -286,7 +286,7 @@ pub(crate) struct RepairOutcome {
     pub gaps_below: Offset,
     /// Whether the log is compacted and the new file includes another replica's records, so that it must be
     /// resynced with the leader.
-    pub is_mixed: bool,
+    pub needs_resync: bool,
 }
 
 /// A segment that is being rewritten.
@@ -369,7 +369,7 @@ impl<'a, D: Disk> SegmentRewrite<'a, D> {
                 let fetched = source.fetch(from..range.end).await;
                 let until = match self.add_fetched(&fetched, from..range.end).await? {
                     true => {
-                        self.outcome.is_mixed |= is_compacted;
+                        self.outcome.needs_resync |= is_compacted;
                         from = self.remaining.start;
                         continue;
                     }
@@ -390,7 +390,7 @@ impl<'a, D: Disk> SegmentRewrite<'a, D> {
     }
 
     /// Fetches all of the segment's offsets from the leader. Returns false if they are currently unavailable.
-    async fn copy_leader(
+    async fn copy_from_leader(
         &mut self,
         segment: &SegmentMeta,
         source: &impl RecordSource,

@@ -34,7 +34,7 @@ impl<D: Disk> PartitionLog<D> {
             };
             let mut batches = IntactBatches::open(log, &segment, offsets.clone()).await?;
             let mut max_timestamp = -1;
-            let problem = loop {
+            let corruption = loop {
                 match batches.next_throttled(&throttle).await? {
                     ScanItem::Batches(bytes) if log.has_segment(&segment) && !segment.is_corrupt => {
                         add(&log.shared.counters.scrubbed_bytes, bytes.len() as u64);
@@ -50,11 +50,11 @@ impl<D: Disk> PartitionLog<D> {
                 }
             };
             // Apparent damage may be due to a concurrent truncation, swap or recycling.
-            if problem.is_some() && log.files_changed_since(swaps) {
+            if corruption.is_some() && log.files_changed_since(swaps) {
                 continue;
             }
             let is_closed = !log.state.borrow().is_active(segment.base_offset);
-            if problem.is_none() && is_current() && is_closed && !segment.is_corrupt {
+            if corruption.is_none() && is_current() && is_closed && !segment.is_corrupt {
                 // Refresh the largest timestamp: retention depends on it, and it may come from the time
                 // index, which has no checksum.
                 log.state.borrow_mut().update_segment_timestamps(&segment, |meta| {
@@ -63,8 +63,8 @@ impl<D: Disk> PartitionLog<D> {
                     }
                 });
             }
-            match problem.filter(|_| is_current()) {
-                Some(problem) => log.mark_corrupt(segment.base_offset, &problem),
+            match corruption.filter(|_| is_current()) {
+                Some(corruption) => log.mark_corrupt(segment.base_offset, &corruption),
                 // Loading rebuilds a damaged transaction index. If the rebuild needs a damaged segment,
                 // readers retry after that segment is repaired.
                 None if is_current() && is_closed && segment.has_aborted => {

@@ -9,11 +9,11 @@ use std::ops::Range;
 
 impl LogState {
     /// Sets whether checkpoints list the log's segments and damage.
-    pub(crate) fn set_records_integrity(&mut self, records_integrity: bool) {
+    pub(crate) fn set_has_integrity_checkpoints(&mut self, enabled: bool) {
         let log = &mut self.log;
-        log.records_integrity = records_integrity;
+        log.has_integrity_checkpoints = enabled;
         // With repair available, a gap that compaction does not explain counts as damage.
-        if records_integrity
+        if enabled
             && std::mem::take(&mut log.assumed_gaps_below) == log.gaps_below
             && !log.config.cleanup_compact
         {
@@ -58,8 +58,8 @@ impl LogState {
         self.allow_gaps_below(outcome.gaps_below);
         let log = &mut self.log;
         outcome.previously_missing.iter().for_each(|range| log.damage.add(range.clone()));
-        if outcome.is_mixed {
-            log.damage.mixed_below = log.damage.mixed_below.max(log.gaps_below).max(end);
+        if outcome.needs_resync {
+            log.damage.resync_below = log.damage.resync_below.max(log.gaps_below).max(end);
         }
         // Another replica's records may be less compacted. If they counted as clean, they would outlive their
         // tombstones.

@@ -34,7 +34,7 @@ impl LogState {
         log.check_invariants();
         if integrity.is_none() {
             log.assumed_gaps_below = end;
-            self.set_records_integrity(self.log.records_integrity);
+            self.set_has_integrity_checkpoints(self.log.has_integrity_checkpoints);
         }
     }
 
@@ -46,8 +46,9 @@ impl LogState {
         active: SegmentMeta,
         file: &SegmentMeta,
     ) {
-        let SegmentMeta { created_ms, modified_ms, is_shared, has_aborted, is_corrupt, .. } = *file;
-        let active = SegmentMeta { created_ms, modified_ms, is_shared, has_aborted, is_corrupt, ..active };
+        let SegmentMeta { created_ms, modified_ms, is_hard_linked, has_aborted, is_corrupt, .. } = *file;
+        let active =
+            SegmentMeta { created_ms, modified_ms, is_hard_linked, has_aborted, is_corrupt, ..active };
         let log = &mut self.log;
         log.segments = closed;
         log.segments.push(active);

@@ -88,6 +88,6 @@ fn a_durable_end_beyond_the_log_end_panics() {
 #[test]
 #[cfg(debug_assertions)]
 #[should_panic(expected = "the log start is within the log")]
-fn after_each_change_the_state_is_checked() {
+fn invariants_are_checked_after_a_transition() {
     log(HighWatermarkMode::Replicated, 2).advance_log_start(Offset(21));
 }

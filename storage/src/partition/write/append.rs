@@ -136,7 +136,7 @@ impl<D: Disk> PartitionLog<D> {
         context: AppendContext,
     ) -> Result<(), AppendError> {
         state.check_appendable()?;
-        if let Some(reason) = state.incomplete_reason() {
+        if let Some(reason) = state.unavailable_reason() {
             return Err(AppendError::Offline(reason));
         }
         if state.config.is_mirror && context.origin == Origin::Client {

@@ -129,7 +129,8 @@ impl<D: Disk> LogInner<D> {
         loop {
             let step = self.next_step(WriteMode::Flush, up_to);
             if matches!(step, WriteStep::Write(_) | WriteStep::WriteAligned(..)) {
-                let active = self.state.borrow().segments.last().expect("a roll has opened a segment").base_offset;
+                let active =
+                    self.state.borrow().segments.last().expect("a roll has opened a segment").base_offset;
                 *unsynced = Some(self.segment_for_writing(active).await?);
             }
             last_block = match step {
@@ -343,7 +344,7 @@ impl<D: Disk> LogInner<D> {
         self.ensure_directory().await?;
         let active = self.state.borrow().segments.last().copied();
         if let Some(active) = active {
-            if active.is_shared && active.size == 0 {
+            if active.is_hard_linked && active.size == 0 {
                 // An empty segment cannot be rolled, because the next one would have the same name.
                 return self.unshare_active_segment(&active).await;
             }

@@ -34,7 +34,7 @@ impl LogState {
     /// The preallocated space after the active segment's batches that can be released now.
     pub(crate) fn reserved_bytes(&self) -> u64 {
         let is_busy = self.is_swapping || self.is_truncating || self.is_sealed;
-        let is_intact = |active: &&SegmentMeta| !active.is_corrupt && !active.is_shared;
+        let is_intact = |active: &&SegmentMeta| !active.is_corrupt && !active.is_hard_linked;
         let Some(active) = self.segments.last().filter(is_intact).filter(|_| self.is_online() && !is_busy)
         else {
             return 0;
@@ -149,7 +149,7 @@ impl<D: Disk> LogInner<D> {
             state.on_reservation_released(to);
             (*state.segments.last().expect("a log with a reservation has an active segment"), from, to)
         };
-        let _counted = self.shared.reservations.keep_counting(from - to);
+        let _reservation = self.shared.reservations.hold_reservation(from - to);
         let trimmed = async {
             let file = self.segment_for_writing(active.base_offset).await?;
             self.trim_to(&file, &active, to).await?;
@@ -170,7 +170,7 @@ mod tests {
     use crate::types::Offset;
 
     #[test]
-    fn the_step_follows_the_size_of_the_active_segment_or_of_the_one_before() {
+    fn the_step_follows_the_size_of_the_active_or_the_previous_segment() {
         let step_mib = |previous: u64, needed: u64| {
             let segments =
                 [SegmentMeta { size: previous, ..SegmentMeta::new(Offset(0)) }, SegmentMeta::new(Offset(9))];

@@ -18,7 +18,7 @@ impl LogState {
         let mut segments = self.segments.clone();
         if let Some(active) = segments.last_mut() {
             // A roll that is only due to a backup must not trigger retention or compaction.
-            active.is_shared = false;
+            active.is_hard_linked = false;
         }
         let (mut index_entries, mut end) = (self.active_index.len(), self.written_end);
         for batch in unflushed.take_while(|batch| batch.end_offset() <= self.durable_end) {

@@ -96,10 +96,10 @@ impl<D: Disk> LogInner<D> {
 impl<D: Disk> Shared<D> {
     /// The time window in which filled segments count as demand for spare files. Zero while space is low.
     fn recycle_ms(&self) -> i64 {
-        if self.has_plenty_of_space() { self.config.recycle_ms } else { 0 }
+        if self.has_space_headroom() { self.config.recycle_ms } else { 0 }
     }
 
-    pub(crate) fn has_plenty_of_space(&self) -> bool {
+    pub(crate) fn has_space_headroom(&self) -> bool {
         self.free_bytes.get() / FREE_SPACE_FACTOR >= self.config.low_space_bytes
             && self.flags.low_space.get().is_none()
     }
@@ -125,13 +125,14 @@ impl<D: Disk> Shared<D> {
     /// Deletes the spare files that will not be needed soon.
     pub(crate) async fn expire_spares(&self) -> DiskResult<()> {
         let surplus = self.spares.borrow_mut().expire(self.now_ms.get(), self.recycle_ms());
-        let _counted = self.reservations.keep_counting(surplus.iter().map(|(_, file)| file.bytes).sum());
+        let _reservation =
+            self.reservations.hold_reservation(surplus.iter().map(|(_, file)| file.bytes).sum());
         for (index, file) in surplus {
             // The spare files of a deleted log are removed with its directory.
             let Some(log) = self.log(index) else { continue };
             let path = log.spare_file(file.base_offset);
             // Background deletion takes seconds, during which producers could run out of space.
-            ignore_not_found(match self.has_plenty_of_space() {
+            ignore_not_found(match self.has_space_headroom() {
                 true => self.disk.remove_in_background(&path).await,
                 false => self.disk.remove(&path).await,
             })?;

@@ -228,7 +228,7 @@ impl<D: Disk> ShardStore<D> {
                     .map_or(Vec::new(), |transactions| transactions.aborted().to_vec()),
                 journal_from: self.shared.durable.get(),
                 is_truncated: true,
-                integrity: state.records_integrity.then(|| {
+                integrity: state.has_integrity_checkpoints.then(|| {
                     let start = plan.segments.first().map_or(plan.end, |first| first.base_offset);
                     Integrity::new(
                         &plan.segments,
@@ -263,12 +263,16 @@ impl<D: Disk> ShardStore<D> {
         shared.retained.discard(log.id, SegmentPosition::end_of(&plan.segments)..SegmentPosition::MAX);
         shared.retained.sync_tombstones().await?;
         for segment in old_segments[kept..].iter().rev() {
-            assert!(kept == 0 || segment.base_offset >= plan.end, "{}: a removed segment starts below the new log end", log.id);
+            assert!(
+                kept == 0 || segment.base_offset >= plan.end,
+                "{}: a removed segment starts below the new log end",
+                log.id
+            );
             remove_segment(&shared.disk, &log.directory(), segment.base_offset).await?;
         }
         if let Some(active) = plan.segments.last_mut().filter(|_| plan.is_last_shorter) {
             log.truncate_segment(active).await?;
-            active.is_shared = false;
+            active.is_hard_linked = false;
         }
         if log.state.borrow().has_directory {
             shared.disk.sync_dir(&log.directory()).await?;
@@ -506,7 +510,7 @@ impl<D: Disk> LogInner<D> {
             && found.size > active.size
         {
             self.truncate_segment(&SegmentMeta { modified_ms: found.modified_ms, ..*active }).await?;
-            (found.size, found.is_shared) = (active.size, false);
+            (found.size, found.is_hard_linked) = (active.size, false);
         }
         Ok(self.shared.disk.sync_dir(&self.directory()).await?)
     }

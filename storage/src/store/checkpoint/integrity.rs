@@ -43,7 +43,7 @@ impl Integrity {
     pub(super) fn put(&self, out: &mut Vec<u8>) {
         let flag = |is_set: bool, flag: u8| if is_set { flag } else { 0 };
         out.extend(self.gaps_below.0.to_le_bytes());
-        out.extend(self.damage.mixed_below.0.to_le_bytes());
+        out.extend(self.damage.resync_below.0.to_le_bytes());
         out.push(flag(self.damage.is_incomplete, INCOMPLETE) | flag(self.is_active_corrupt, CORRUPT));
         out.extend((self.damage.missing.len() as u32).to_le_bytes());
         out.extend(
@@ -71,8 +71,8 @@ impl Integrity {
     }
 
     pub(super) fn read(r: &mut Reader<'_>) -> Result<Self, MalformedRecord> {
-        let (gaps_below, mixed_below, flags) = (Offset(r.i64()?), Offset(r.i64()?), r.u8()?);
-        let mut damage = Damage { missing: Vec::new(), mixed_below, is_incomplete: flags & INCOMPLETE != 0 };
+        let (gaps_below, resync_below, flags) = (Offset(r.i64()?), Offset(r.i64()?), r.u8()?);
+        let mut damage = Damage { missing: Vec::new(), resync_below, is_incomplete: flags & INCOMPLETE != 0 };
         for _ in 0..r.u32()? {
             damage.add(Offset(r.i64()?)..Offset(r.i64()?));
         }

@@ -1,6 +1,6 @@
 //! Selection of the next log to compact.
 
-use crate::clock::ProvenWallClockMs;
+use crate::clock::ValidatedWallClockMs;
 use crate::disk::Disk;
 use crate::error::StorageError;
 use crate::partition::cleanup::cleaner::{CleanReport, CleanerConfig, CleanerHost, clean, is_log_specific};
@@ -26,7 +26,7 @@ impl<D: Disk> ShardStore<D> {
         &self,
         host: &H,
         config: &CleanerConfig,
-        now_ms: ProvenWallClockMs,
+        now_ms: ValidatedWallClockMs,
     ) -> Result<Option<CleanReport>, StorageError> {
         self.shared.cleaner_checked_ms.set(self.shared.now_ms.get());
         // An interrupted migration restarts from checkpoints that list the current segments, so these must

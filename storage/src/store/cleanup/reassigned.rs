@@ -58,7 +58,7 @@ fn parse_name(name: &str) -> Option<(TopicIdPartition, u32)> {
     Some((TopicIdPartition::new(topic_id, partition), number.parse().ok()?))
 }
 
-fn with_records(file: &ScannedFile) -> Option<(Offset, u64)> {
+fn base_offset_and_size(file: &ScannedFile) -> Option<(Offset, u64)> {
     parse_file_name(&file.name).filter(|_| file.bytes > 0).map(|(base, _)| (base, file.bytes))
 }
 
@@ -118,8 +118,8 @@ impl<D: Disk> ShardStore<D> {
         if paths.is_empty() {
             return Ok(Vec::new());
         }
-        let surveyed = disk.scan_dirs(paths.clone(), METADATA_FILE).await?;
-        let files = surveyed.iter().map(|found| found.files.iter().filter_map(with_records).collect());
+        let scans = disk.scan_dirs(paths.clone(), METADATA_FILE).await?;
+        let files = scans.iter().map(|found| found.files.iter().filter_map(base_offset_and_size).collect());
         Ok(ids
             .into_iter()
             .zip(paths)
@@ -145,14 +145,14 @@ impl<D: Disk> ShardStore<D> {
     ///
     /// # Errors
     /// [`StorageError::Disk`].
-    pub async fn set_aside_reassigned(
+    pub async fn move_reassigned_to_strays(
         &self,
         replica: &ReassignedReplica,
         topic: Option<&str>,
     ) -> Result<(), StorageError> {
         let (Shared { disk, config, .. }, id) = (&*self.shared, replica.id);
         let name = topic.map_or_else(|| strays::name_by_id(id), |topic| directory_name(topic, id.partition));
-        strays::set_aside_as(disk, &config.data_dir, &replica.path, &name).await
+        strays::move_to_strays_as(disk, &config.data_dir, &replica.path, &name).await
     }
 }
 

@@ -1,6 +1,6 @@
 //! Retention: deletion of the oldest segments by time and size.
 
-use crate::clock::ProvenWallClockMs;
+use crate::clock::ValidatedWallClockMs;
 use crate::disk::Disk;
 use crate::error::StorageError;
 use crate::partition::cleanup::retention::{RetentionDecision, RetentionReason};
@@ -33,7 +33,7 @@ impl<D: Disk> ShardStore<D> {
     /// A disk error. Earlier deletions remain in effect.
     pub async fn enforce_retention(
         &self,
-        now_ms: ProvenWallClockMs,
+        now_ms: ValidatedWallClockMs,
     ) -> Result<RetentionReport, StorageError> {
         let mut report = RetentionReport::default();
         // An interrupted migration restarts from checkpoints that list the current segments, so these must
@@ -109,7 +109,7 @@ impl<D: Disk> ShardStore<D> {
             self.shared.retained.discard(log.id, SegmentPosition::segment(segment.base_offset));
             let recycled = async {
                 if log.wants_spare(&segment) {
-                    self.exclude_first_release().await?;
+                    self.write_downgrade_guard().await?;
                     log.keep_as_spare(&segment).await?;
                 }
                 Ok::<(), StorageError>(())

@@ -60,7 +60,7 @@ pub async fn remove_deleted_partitions<D: Disk>(
                 remove_directory(disk, &directory, id).await?;
                 report.removed.push(entry.name);
             }
-            Some((_, TopicStatus::Unknown)) => set_aside(disk, data_dir, &directory).await?,
+            Some((_, TopicStatus::Unknown)) => move_to_strays(disk, data_dir, &directory).await?,
             Some((_, TopicStatus::Live | TopicStatus::Tiered)) => {}
             None => report.unidentified.push(entry.name),
         }
@@ -87,7 +87,7 @@ impl<D: Disk> Shared<D> {
             Some(owner) if owner == id.topic_id => return Ok(true),
             Some(other) => match status(other) {
                 TopicStatus::Deleted => remove_directory(disk, directory, other).await?,
-                TopicStatus::Unknown => set_aside(disk, data_dir, directory).await?,
+                TopicStatus::Unknown => move_to_strays(disk, data_dir, directory).await?,
                 TopicStatus::Live | TopicStatus::Tiered => {
                     return Err(StorageError::ForeignDirectory {
                         path: directory.to_owned(),
@@ -98,7 +98,7 @@ impl<D: Disk> Shared<D> {
             // A log that was just created may be writing its first files.
             None if self.log_by_id(&id).is_some() => {}
             None if files.iter().all(|file| file.name.starts_with(METADATA_FILE)) => {}
-            None => set_aside(disk, data_dir, directory).await?,
+            None => move_to_strays(disk, data_dir, directory).await?,
         }
         Ok(false)
     }
@@ -155,17 +155,17 @@ pub(crate) async fn latest_strays_directory<D: Disk>(
 
 /// Moves a directory to the newest [`strays_directory`], or to a new one if its name is taken there. Durable
 /// when it returns.
-pub(crate) async fn set_aside<D: Disk>(
+pub(crate) async fn move_to_strays<D: Disk>(
     disk: &D,
     data_dir: &Path,
     directory: &Path,
 ) -> Result<(), StorageError> {
     let name = directory.file_name().expect("a partition directory has a name");
-    set_aside_as(disk, data_dir, directory, &name.to_string_lossy()).await
+    move_to_strays_as(disk, data_dir, directory, &name.to_string_lossy()).await
 }
 
-/// [`set_aside`] under another name.
-pub(super) async fn set_aside_as<D: Disk>(
+/// [`move_to_strays`] under another name.
+pub(super) async fn move_to_strays_as<D: Disk>(
     disk: &D,
     data_dir: &Path,
     directory: &Path,
@@ -216,7 +216,7 @@ pub(crate) async fn directories<D: Disk>(disk: &D, parent: &Path) -> Result<Vec<
 ///
 /// # Errors
 /// [`StorageError::Disk`].
-pub async fn set_aside_strays<D: Disk>(
+pub async fn move_unassigned_to_strays<D: Disk>(
     disk: &D,
     data_dir: &Path,
     target: &Path,

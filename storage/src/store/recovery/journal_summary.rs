@@ -14,7 +14,7 @@ pub(crate) struct JournalSummary {
     /// The commit that references the batch, and the batch's end offset.
     large_batches: BTreeMap<TopicIdPartition, (CommitSeq, Offset)>,
     deletions: BTreeMap<TopicIdPartition, CommitSeq>,
-    beginnings: BTreeSet<TopicIdPartition>,
+    starts_at_zero: BTreeSet<TopicIdPartition>,
     end_offsets: BTreeMap<TopicIdPartition, Offset>,
     is_damaged: bool,
 }
@@ -38,7 +38,7 @@ impl JournalSummary {
                 .large_batches
                 .extend(scan.referenced_batches().map(|(commit, id, end)| (id, (commit, end))));
             summary.deletions.extend(scan.deletions().map(|(commit, id)| (id, commit)));
-            summary.beginnings.extend(scan.partitions_starting_at_zero());
+            summary.starts_at_zero.extend(scan.partitions_starting_at_zero());
             for (id, end) in scan.end_offsets() {
                 summary.end_offsets.insert(*id, summary.end_offset(id).max(*end));
             }
@@ -49,7 +49,7 @@ impl JournalSummary {
 
     /// The offset up to which a log is known to be in its segments; the journal holds the rest. `None` if
     /// commits are lost.
-    pub(crate) fn proven_end(
+    pub(crate) fn confirmed_end(
         &self,
         id: &TopicIdPartition,
         checkpoint: &PartitionCheckpoint,
@@ -65,7 +65,7 @@ impl JournalSummary {
 
     /// Whether the journal holds or references every batch of a log, from offset 0 on.
     pub(crate) fn has_whole_log(&self, id: &TopicIdPartition) -> bool {
-        !self.is_damaged && self.beginnings.contains(id)
+        !self.is_damaged && self.starts_at_zero.contains(id)
     }
 
     pub(crate) fn has_deletions(&self) -> bool {

@@ -60,7 +60,7 @@ pub(crate) async fn is_journal_lost<D: Disk>(
     shard_dir: &std::path::Path,
     checkpoints: &Checkpoints,
 ) -> Result<bool, StorageError> {
-    if !checkpoints.were_found || checkpoints.is_clean {
+    if !checkpoints.has_records || checkpoints.is_clean {
         return Ok(false);
     }
     match disk.list(&shard_dir.join("journal")).await {
@@ -79,7 +79,7 @@ pub(crate) fn are_checkpoints_lost<D: Disk>(
     journal: &Scan<D>,
     was_opened: bool,
 ) -> bool {
-    match checkpoints.were_found {
+    match checkpoints.has_records {
         true => checkpoints.covered.is_some_and(|covered| covered < journal.released().0),
         false => was_opened || checkpoints.are_lost || journal.last().0 > 0,
     }
@@ -104,7 +104,7 @@ pub(crate) async fn recover_logs<D: Disk>(
     for logs in logs.chunks(DIRECTORIES_PER_SCAN) {
         let mut scanned = scan_directories(shared, logs, &names).await?;
         if shared.format_version.get() < FormatVersion::V2 {
-            set_aside_superseded(&mut scanned, scans).await?;
+            quarantine_superseded(&mut scanned, scans).await?;
         }
         with_salvaged.extend(recover_scanned(shared, scanned, &names, checkpoints, journal, report).await?);
     }
@@ -154,7 +154,7 @@ fn has_salvaged(found: &Option<DirScan>) -> bool {
 
 /// Quarantines the salvaged files of logs that have batches in the journal. Either the journal still holds
 /// the salvaged batches, or an older release, which ignores salvaged files, has reused their offsets.
-async fn set_aside_superseded<D: Disk>(
+async fn quarantine_superseded<D: Disk>(
     scanned: &mut [ScannedLog<D>],
     scans: &mut [&mut Scan<D>],
 ) -> Result<(), StorageError> {
@@ -191,26 +191,27 @@ async fn recover_scanned<D: Disk>(
             let is_discarded = deletion.is_some_and(|deletion| !deletion.keeps_files);
             let checkpoint = checkpoint.filter(|_| !is_discarded);
             let mut files = directory.iter().flat_map(|found| &found.files);
-            let is_orphan = !checkpoints.were_found
-                && log.state.borrow().records_integrity
+            let has_lost_checkpoint = !checkpoints.has_records
+                && log.state.borrow().has_integrity_checkpoints
                 && (checkpoints.are_lost || files.any(|file| parse_file_name(&file.name).is_some()));
             let recovered = async {
                 // Without a checkpoint, the log's segments and its start and end offsets are unknown.
                 let reason = "the shard's checkpoints are missing or corrupt";
-                if is_orphan && log.state.borrow().can_reset() {
+                if has_lost_checkpoint && log.state.borrow().can_reset() {
                     return Err(RecoveryError::Damaged(reason.to_owned()));
                 }
                 let directory = if is_discarded { discard(&log, directory).await? } else { directory };
-                let proven_end = checkpoint.and_then(|checkpoint| journal.proven_end(&log.id, checkpoint));
-                let is_journaled = checkpoints.were_found && journal.has_whole_log(&log.id);
-                let evidence = RecoveryHints {
-                    proven_end,
+                let confirmed_end =
+                    checkpoint.and_then(|checkpoint| journal.confirmed_end(&log.id, checkpoint));
+                let is_journaled = checkpoints.has_records && journal.has_whole_log(&log.id);
+                let hints = RecoveryHints {
+                    confirmed_end,
                     journal_end: journal.end_offset(&log.id),
                     is_journaled,
                     shutdown: last_shutdown,
                 };
-                let scanned_bytes = log.recover(checkpoint, directory, evidence).await?;
-                if is_orphan {
+                let scanned_bytes = log.recover(checkpoint, directory, hints).await?;
+                if has_lost_checkpoint {
                     log.mark_incomplete(reason);
                 }
                 Ok(scanned_bytes)
@@ -317,7 +318,7 @@ impl<'a, D: Disk> Replay<'a, D> {
             self.commit = commit.seq.0;
             self.sequence = if self.report.is_migrating { self.sequence + 1 } else { commit.seq.0 };
             for entry in commit.entries {
-                if let Some(log) = self.contradicted_by(&entry) {
+                if let Some(log) = self.log_with_lost_truncation(&entry) {
                     // The log's other entries are skipped from now on.
                     log.quarantine_and_reset(LOST_TRUNCATION).await?;
                     self.shared.dirty.borrow_mut().remove(log.index);
@@ -452,7 +453,7 @@ impl<'a, D: Disk> Replay<'a, D> {
     /// Returns the entry's log if that log has the batch's offset in an earlier leader epoch. The log must
     /// then have been truncated. Only checkpoints record truncations, so the checkpoint is stale and
     /// describes removed records.
-    fn contradicted_by(&self, entry: &ScannedEntry) -> Option<Rc<LogInner<D>>> {
+    fn log_with_lost_truncation(&self, entry: &ScannedEntry) -> Option<Rc<LogInner<D>>> {
         let header = &entry.header;
         let log = self.shared.log_by_id(&header.partition).filter(|_| header.kind.is_batch())?;
         let is_contradicted = {
@@ -527,8 +528,8 @@ impl<'a, D: Disk> Replay<'a, D> {
         if header.last_offset < state.log_end {
             return;
         }
-        let may_jump = header.kind == EntryKind::BatchAfterGap;
-        if header.base_offset < state.log_end || header.base_offset > state.log_end && !may_jump {
+        let allows_gap = header.kind == EntryKind::BatchAfterGap;
+        if header.base_offset < state.log_end || header.base_offset > state.log_end && !allows_gap {
             let reason = format!(
                 "the journal continues at offset {}, but the log ends at {}",
                 header.base_offset, state.log_end
@@ -544,7 +545,7 @@ impl<'a, D: Disk> Replay<'a, D> {
             );
             return;
         };
-        let placed = AppendedBatch {
+        let appended = AppendedBatch {
             tail: TailBatch {
                 base_offset: header.base_offset,
                 commit: self.sequence,
@@ -557,8 +558,8 @@ impl<'a, D: Disk> Replay<'a, D> {
             leader_epoch: header.leader_epoch,
             producer: ProducerBatch::from_batch(&batch),
         };
-        state.on_appended(&placed);
-        state.advance_durable_end(placed.tail.end_offset());
+        state.on_appended(&appended);
+        state.advance_durable_end(appended.tail.end_offset());
         self.shared.mark_dirty(log.index, &mut state, CommitSeq(self.sequence));
         self.report.replayed_batches += 1;
         self.report.replayed_bytes += entry.payload.len() as u64;

@@ -10,7 +10,7 @@ use crate::partition::directory::read_metadata;
 use crate::partition::error::ReadError;
 use crate::partition::log::PartitionLog;
 use crate::partition::segment::SegmentMeta;
-use crate::retained::{FileNumber, Retained, SegmentPosition};
+use crate::retained::{FileNumber, RetainedFiles, SegmentPosition};
 use crate::store::ShardStore;
 use crate::store::cleanup::strays::{STRAYS, directories};
 use crate::store::config::TopicStatus;
@@ -46,7 +46,7 @@ impl<D: Disk> ShardStore<D> {
 impl<D: Disk> Shared<D> {
     /// Copies an old shard's spans into this shard's logs, before they are recovered. All new shards read the
     /// old shard's files, so none modifies them.
-    pub(crate) async fn migrate_spans(&self, old: &Retained<D>) -> Result<(), StorageError> {
+    pub(crate) async fn migrate_spans(&self, old: &RetainedFiles<D>) -> Result<(), StorageError> {
         let (mut targets, partitions) = (Directories::new(), old.table().partitions());
         let logs: Vec<_> = partitions.iter().filter_map(|id| self.log_by_id(id)).collect();
         for log in &logs {
@@ -77,10 +77,10 @@ impl<D: Disk> Shared<D> {
     /// files.
     pub(crate) async fn verify_suspects(
         &self,
-        retained: &Retained<D>,
+        retained: &RetainedFiles<D>,
     ) -> Result<Vec<FileNumber>, StorageError> {
         let mut is_damaged = false;
-        for (id, start) in &retained.suspects().await? {
+        for (id, start) in &retained.suspect_spans().await? {
             let has_position = |segment: &SegmentMeta| {
                 segment.base_offset == start.segment && segment.size > u64::from(start.position)
             };
@@ -107,7 +107,10 @@ impl<D: Disk> Shared<D> {
     }
 
     /// Schedules a scrub if any file's spans are unknown, because nothing else can find the resulting holes.
-    pub(crate) async fn require_scrub_if_damaged(&self, retained: &Retained<D>) -> Result<(), StorageError> {
+    pub(crate) async fn require_scrub_if_damaged(
+        &self,
+        retained: &RetainedFiles<D>,
+    ) -> Result<(), StorageError> {
         if retained.is_unverified() || !retained.damaged_files().is_empty() {
             self.retained.mark_unverified().await?;
         }
@@ -119,7 +122,7 @@ impl<D: Disk> Shared<D> {
     /// the segments frees.
     pub(crate) async fn quarantine_unusable_files(
         &self,
-        retained: &Retained<D>,
+        retained: &RetainedFiles<D>,
         lost: &[FileNumber],
     ) -> Result<(), StorageError> {
         let is_migrating = self.flags.migrating.get();
@@ -138,19 +141,22 @@ impl<D: Disk> Shared<D> {
 
     /// Copies the spans of preserved unassigned partitions into their directories, and discards the spans of
     /// deleted partitions. Call it after log recovery, which may move directories to `strays/`.
-    pub(crate) async fn resolve_unassigned_spans(&self, retained: &Retained<D>) -> Result<(), StorageError> {
+    pub(crate) async fn resolve_unassigned_spans(
+        &self,
+        retained: &RetainedFiles<D>,
+    ) -> Result<(), StorageError> {
         let (config, is_migrating) = (&self.config, self.flags.migrating.get());
         let mut unassigned = retained.table().partitions();
         unassigned.retain(|id| self.log_by_id(id).is_none());
         if unassigned.is_empty() || is_migrating && config.shard > 0 {
             return Ok(());
         }
-        let (mut set_aside, strays) = (Directories::new(), config.data_dir.join(STRAYS));
+        let (mut targets, strays) = (Directories::new(), config.data_dir.join(STRAYS));
         let mut numbers: Vec<u64> =
             directories(&self.disk, &strays).await?.iter().filter_map(|name| name.parse().ok()).collect();
         numbers.sort_unstable();
         for number in numbers {
-            set_aside.extend(self.find_partitions(&strays.join(number.to_string())).await?);
+            targets.extend(self.find_partitions(&strays.join(number.to_string())).await?);
         }
         let present = self.find_partitions(&self.topics_dir()).await?;
         let (mut kept, mut deleted) = (Vec::new(), Vec::new());
@@ -164,11 +170,11 @@ impl<D: Disk> Shared<D> {
                 TopicStatus::Live | TopicStatus::Tiered | TopicStatus::Unknown => kept.push(id),
             }
         }
-        set_aside.extend(present);
-        match self.copy_spans(retained, &kept, &set_aside).await {
+        targets.extend(present);
+        match self.copy_spans(retained, &kept, &targets).await {
             Err(error) if error.is_out_of_space() => {
-                for (id, directory) in kept.iter().filter_map(|id| set_aside.get_key_value(id)) {
-                    retained.list_kept_spans(*id, directory).await?;
+                for (id, directory) in kept.iter().filter_map(|id| targets.get_key_value(id)) {
+                    retained.write_kept_spans(*id, directory).await?;
                 }
                 self.copy_spans(retained, &kept, &Directories::new()).await?
             }
@@ -199,7 +205,7 @@ impl<D: Disk> Shared<D> {
     /// retained files are kept in `strays/`.
     async fn copy_spans(
         &self,
-        retained: &Retained<D>,
+        retained: &RetainedFiles<D>,
         partitions: &[TopicIdPartition],
         targets: &Directories,
     ) -> Result<(), StorageError> {

@@ -17,7 +17,7 @@ use crate::error::{DiskError, StorageError};
 use crate::partition::directory::read_metadata;
 use crate::partition::log::LogInner;
 use crate::partition::segment::file_name;
-use crate::retained::{Access, FileNumber, FileUsage, Retained, SegmentPosition, Span, fill};
+use crate::retained::{Access, FileNumber, FileUsage, RetainedFiles, SegmentPosition, Span, fill};
 use crate::store::ShardStore;
 use crate::store::cleanup::strays;
 use crate::store::shared::{Shared, add};
@@ -39,7 +39,7 @@ pub(crate) async fn run<D: Disk>(shared: Rc<Shared<D>>) -> Result<(), StorageErr
     let delete = process_files(
         &shared,
         || retained.unused_file(),
-        async |file| Ok(retained.delete(file, !shared.has_plenty_of_space()).await?),
+        async |file| Ok(retained.delete(file, !shared.has_space_headroom()).await?),
     );
     try_join(drain, delete).await.map(drop).inspect_err(|error| shared.fail(error))
 }
@@ -201,7 +201,7 @@ impl<D: Disk> Shared<D> {
     /// corrupt or cannot be copied, the retained file is kept in `strays/`.
     pub(crate) async fn copy_span(
         &self,
-        retained: &Retained<D>,
+        retained: &RetainedFiles<D>,
         id: TopicIdPartition,
         span: Span,
         target: CopyTarget<'_, D>,
@@ -281,7 +281,7 @@ impl<D: Disk> Shared<D> {
     /// Links a retained file into `strays/`, because it has records that cannot be copied to their segment.
     pub(crate) async fn quarantine_retained(
         &self,
-        retained: &Retained<D>,
+        retained: &RetainedFiles<D>,
         file: FileNumber,
     ) -> Result<(), StorageError> {
         let directory =
@@ -321,7 +321,7 @@ impl<D: Disk> LogInner<D> {
     pub(crate) async fn preserve_spans(&self) -> Result<(), StorageError> {
         match self.drain(SegmentPosition::MIN..SegmentPosition::MAX).await {
             Err(error) if error.is_out_of_space() => {
-                self.shared.retained.list_kept_spans(self.id, &self.directory()).await?;
+                self.shared.retained.write_kept_spans(self.id, &self.directory()).await?;
                 self.quarantine_spans(SegmentPosition::MIN..SegmentPosition::MAX).await
             }
             drained => drained,

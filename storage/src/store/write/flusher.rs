@@ -57,7 +57,7 @@ pub(crate) async fn run<D: Disk>(
         let has_many_logs =
             shared.dirty.borrow().len() >= shared.config.group_sync_min_logs && !shared.is_retaining();
         let urgent = shared.flusher_wakeup.wait_until(|| shared.is_stopping() || shared.is_under_pressure());
-        let _permit = if has_many_logs { shared.gates.round(urgent).await } else { None };
+        let _permit = if has_many_logs { shared.gates.flush_round_permit(urgent).await } else { None };
         shared.check_healthy()?;
         if shared.flags.closing.get() {
             return Ok(());

@@ -60,7 +60,7 @@ impl<D: Disk> Shared<D> {
     pub(crate) async fn retain(&self, file: &FullFile, logs: &[LogIndex]) -> Result<(), StorageError> {
         let logs: Vec<_> = logs.iter().filter_map(|index| self.log(*index)).collect();
         let (mut planned, mut spans, mut batches_since_yield) = (Vec::new(), Vec::new(), 0);
-        let mut pace = async |batches: usize| {
+        let mut maybe_yield = async |batches: usize| {
             batches_since_yield += batches;
             if batches_since_yield >= BATCHES_PER_YIELD {
                 batches_since_yield = 0;
@@ -73,7 +73,7 @@ impl<D: Disk> Shared<D> {
             if let Some(write_guard) = log.try_lock_writes()
                 && let Some((span, batches)) = log.plan_span(file)
             {
-                pace(batches.len()).await;
+                maybe_yield(batches.len()).await;
                 spans.push(span);
                 planned.push((log, batches, write_guard));
             }
@@ -105,7 +105,7 @@ impl<D: Disk> Shared<D> {
         self.check_span_limit();
         for (log, batches, _write_guard) in planned {
             log.on_written(&batches, 0, 0);
-            pace(batches.len()).await;
+            maybe_yield(batches.len()).await;
         }
         Ok(())
     }
@@ -147,8 +147,10 @@ impl<D: Disk> LogInner<D> {
             let Some(position) = cache.position_in(batch.commit, file.seq) else { break };
             active.add_batch(batch.size, batch.max_timestamp, batch.appended_ms());
             extents.push(Extent::new(position + batch.location, batch.size));
-            batches
-                .push((*batch, cache.slice(batch.commit, batch.location, batch.size).expect("unflushed commits are pinned")));
+            batches.push((
+                *batch,
+                cache.slice(batch.commit, batch.location, batch.size).expect("unflushed commits are pinned"),
+            ));
         }
         (!batches.is_empty()).then_some((NewSpan { partition: self.id, start, extents }, batches))
     }

@@ -61,7 +61,7 @@ impl Admin {
             self.base.needs_metadata = true;
             // A delayed write may expire the chosen restore point, so later attempts use the newest one.
             self.attempts += 1;
-            match env.oracle.tiering.and_then(|variant| variant.restores_to_ms) {
+            match env.oracle.tiering.and_then(|profile| profile.restores_to_ms) {
                 Some(time_ms) => self
                     .send(AdminCommand::Restore(if self.attempts > 100 { i64::MAX } else { time_ms }), env),
                 None => self.send(AdminCommand::CreateTopics(self.topics(env.oracle.tiering)), env),
@@ -72,7 +72,7 @@ impl Admin {
             return env.now_us + 500_000;
         };
         self.base.needs_metadata = true;
-        if env.oracle.tiering.is_some_and(|variant| variant.clones) && env.random.one_in(3) {
+        if env.oracle.tiering.is_some_and(|profile| profile.clones) && env.random.one_in(3) {
             self.send(AdminCommand::ToggleClone(format!("{CLONE_PREFIX}{}", env.random.below(2))), env);
         } else if self.deletes_records && env.random.one_in(2) {
             self.delete_records(env);
@@ -109,11 +109,11 @@ impl Admin {
             }
             Workload::Znodes => topics.push(topic(ZNODES_TOPIC, 1)),
         }
-        if let Some(variant) = tiering {
+        if let Some(profile) = tiering {
             for data in topics.iter_mut().filter(|topic| !is_internal(&topic.name)) {
                 data.configs.push(("remote.storage.enable".to_owned(), Some("true".to_owned())));
                 data.configs.extend(
-                    (variant.compacts && data.name == "t0")
+                    (profile.compacts && data.name == "t0")
                         .then(|| (CLEANUP_POLICY.to_owned(), Some(COMPACT.to_owned()))),
                 );
             }

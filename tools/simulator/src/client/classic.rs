@@ -216,20 +216,14 @@ impl ClassicMember {
         self.is_session_confirmed = false;
     }
 
-    pub(super) fn on_response(
-        &mut self,
-        correlation_id: u64,
-        on_response: &Response,
-        env: &mut ClientEnv<'_>,
-    ) {
-        let Some(sent) = self.base.complete(correlation_id, on_response) else { return };
+    pub(super) fn on_response(&mut self, correlation_id: u64, response: &Response, env: &mut ClientEnv<'_>) {
+        let Some(sent) = self.base.complete(correlation_id, response) else { return };
         if let RequestKind::Offset(operation) = sent.kind {
-            let has_succeeded =
-                self.ownership.on_offset_response(&sent.with_kind(operation), on_response, env);
+            let has_succeeded = self.ownership.on_offset_response(&sent.with_kind(operation), response, env);
             self.base.needs_metadata |= !has_succeeded;
             return;
         }
-        match on_response {
+        match response {
             Response::Classic(result, epoch) if *epoch >= sent.epoch => match result {
                 Ok(result) => self.on_success(&sent, result, env),
                 Err(code) => self.on_error(sent.kind, *code, env),

@@ -83,14 +83,9 @@ impl Consumer {
         }
     }
 
-    pub(super) fn on_response(
-        &mut self,
-        correlation_id: u64,
-        on_response: &Response,
-        env: &mut ClientEnv<'_>,
-    ) {
-        let Some((id, leader_epoch)) = self.base.complete(correlation_id, on_response) else { return };
-        if let Response::OffsetListed(Ok((offset, epoch))) = on_response {
+    pub(super) fn on_response(&mut self, correlation_id: u64, response: &Response, env: &mut ClientEnv<'_>) {
+        let Some((id, leader_epoch)) = self.base.complete(correlation_id, response) else { return };
+        if let Response::OffsetListed(Ok((offset, epoch))) = response {
             let position = Position { offset: *offset, epoch: *epoch, validated_in: LeaderEpoch::UNKNOWN };
             self.positions.insert(id, position);
             if self.reset == OffsetSpec::Earliest && *offset > Offset::ZERO && env.oracle.is_tiered(id) {
@@ -102,7 +97,7 @@ impl Consumer {
             self.base.needs_metadata = true;
             return;
         };
-        match on_response {
+        match response {
             Response::EpochEndOffset(Ok(end)) => {
                 env.oracle.check_epoch_end(id, (position.offset, position.epoch), leader_epoch, *end);
                 position.validated_in = leader_epoch;

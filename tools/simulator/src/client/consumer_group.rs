@@ -168,14 +168,9 @@ impl ConsumerGroupMember {
         self.needs_full_heartbeat = true;
     }
 
-    pub(super) fn on_response(
-        &mut self,
-        correlation_id: u64,
-        on_response: &Response,
-        env: &mut ClientEnv<'_>,
-    ) {
-        let Some(sent) = self.base.complete(correlation_id, on_response) else { return };
-        match (sent.kind, on_response) {
+    pub(super) fn on_response(&mut self, correlation_id: u64, reply: &Response, env: &mut ClientEnv<'_>) {
+        let Some(sent) = self.base.complete(correlation_id, reply) else { return };
+        match (sent.kind, reply) {
             (RequestKind::Heartbeat, Response::GroupHeartbeat(result, epoch)) if *epoch >= sent.epoch => {
                 match result {
                     Ok((member_epoch, assignment)) => {

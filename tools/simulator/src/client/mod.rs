@@ -66,7 +66,7 @@ impl ClientEnv<'_> {
     fn random_key(&mut self) -> Option<Vec<u8>> {
         self.oracle
             .tiering
-            .filter(|variant| variant.compacts)
+            .filter(|profile| profile.compacts)
             .map(|_| vec![(self.random.bits() & self.random.bits()) as u8 % 64])
     }
 
@@ -205,27 +205,22 @@ impl Client {
         }
     }
 
-    pub(crate) fn on_response(
-        &mut self,
-        correlation_id: u64,
-        on_response: Response,
-        env: &mut ClientEnv<'_>,
-    ) {
+    pub(crate) fn on_response(&mut self, correlation_id: u64, response: Response, env: &mut ClientEnv<'_>) {
         match self {
-            Client::Producer(producer) => producer.on_response(correlation_id, &on_response, env),
-            Client::Consumer(consumer) => consumer.on_response(correlation_id, &on_response, env),
-            Client::OffsetCommitter(member) => member.on_response(correlation_id, &on_response, env),
-            Client::ConsumerGroup(client) => client.on_response(correlation_id, &on_response, env),
-            Client::Streams(thread) => thread.on_response(correlation_id, &on_response, env),
-            Client::Classic(member) => member.on_response(correlation_id, &on_response, env),
-            Client::Transactor(transactor) => transactor.on_response(correlation_id, &on_response, env),
-            Client::ReadCommitted(reader) => reader.on_response(correlation_id, &on_response, env),
+            Client::Producer(producer) => producer.on_response(correlation_id, &response, env),
+            Client::Consumer(consumer) => consumer.on_response(correlation_id, &response, env),
+            Client::OffsetCommitter(member) => member.on_response(correlation_id, &response, env),
+            Client::ConsumerGroup(client) => client.on_response(correlation_id, &response, env),
+            Client::Streams(thread) => thread.on_response(correlation_id, &response, env),
+            Client::Classic(member) => member.on_response(correlation_id, &response, env),
+            Client::Transactor(transactor) => transactor.on_response(correlation_id, &response, env),
+            Client::ReadCommitted(reader) => reader.on_response(correlation_id, &response, env),
             Client::ShareConsumer(share_consumer) => {
-                share_consumer.on_response(correlation_id, &on_response, env)
+                share_consumer.on_response(correlation_id, &response, env)
             }
-            Client::ZooKeeper(client) => client.on_response(correlation_id, &on_response, env),
-            Client::SchemaRegistry(client) => client.on_response(correlation_id, &on_response, env),
-            Client::Admin(admin) => admin.on_response(correlation_id, &on_response),
+            Client::ZooKeeper(client) => client.on_response(correlation_id, &response, env),
+            Client::SchemaRegistry(client) => client.on_response(correlation_id, &response, env),
+            Client::Admin(admin) => admin.on_response(correlation_id, &response),
         }
     }
 

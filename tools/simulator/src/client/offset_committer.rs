@@ -82,14 +82,9 @@ impl OffsetCommitter {
         }
     }
 
-    pub(super) fn on_response(
-        &mut self,
-        correlation_id: u64,
-        on_response: &Response,
-        env: &mut ClientEnv<'_>,
-    ) {
-        let Some(kind) = self.base.complete(correlation_id, on_response) else { return };
-        match (kind, on_response) {
+    pub(super) fn on_response(&mut self, correlation_id: u64, response: &Response, env: &mut ClientEnv<'_>) {
+        let Some(kind) = self.base.complete(correlation_id, response) else { return };
+        match (kind, response) {
             (RequestKind::Commit(offset), Response::OffsetCommitted(ErrorCode::NONE)) => {
                 env.oracle.count("offsets committed", 1);
                 self.committed = offset;

@@ -26,7 +26,7 @@ pub(crate) fn sequence_after(sequence: i32, count: i32) -> i32 {
 #[derive(Debug)]
 struct Batch {
     /// The number of batches that were created after this one.
-    successors: usize,
+    later_batches: usize,
     base_sequence: i32,
     bytes: Bytes,
     invoked_us: u64,
@@ -85,9 +85,9 @@ impl Producer {
         env.oracle.idle_producers.extend((is_idle && self.batches.is_empty()).then_some(self.producer_id));
         // A real client receives responses in order. Here later responses can overtake a lost one, so limit
         // the batches after the oldest: the leader must still be able to deduplicate its retry.
-        let has_capacity = self.batches.front().is_none_or(|oldest| oldest.successors + 1 < IN_FLIGHT_MAX);
+        let has_capacity = self.batches.front().is_none_or(|oldest| oldest.later_batches + 1 < IN_FLIGHT_MAX);
         if !is_idle && self.partition.is_some() && has_capacity {
-            self.batches.iter_mut().for_each(|batch| batch.successors += 1);
+            self.batches.iter_mut().for_each(|batch| batch.later_batches += 1);
             let batch = self.make_batch(env);
             self.batches.push_back(batch);
         }
@@ -112,7 +112,7 @@ impl Producer {
             builder.append(env.now_us as i64 / 1_000, key.as_deref(), (!is_tombstone).then_some(&value), &[]);
         }
         let bytes = builder.build().expect("an uncompressed batch always builds");
-        Batch { successors: 0, base_sequence, bytes, invoked_us: env.now_us, correlation_id: None }
+        Batch { later_batches: 0, base_sequence, bytes, invoked_us: env.now_us, correlation_id: None }
     }
 
     /// Schedules a retry of all unacknowledged batches, in order, after a backoff and with fresh metadata.
@@ -144,20 +144,15 @@ impl Producer {
         }
     }
 
-    pub(super) fn on_response(
-        &mut self,
-        correlation_id: u64,
-        on_response: &Response,
-        env: &mut ClientEnv<'_>,
-    ) {
-        if self.base.complete(correlation_id, on_response).is_none() {
+    pub(super) fn on_response(&mut self, correlation_id: u64, response: &Response, env: &mut ClientEnv<'_>) {
+        if self.base.complete(correlation_id, response).is_none() {
             return self.send(env);
         }
         let Some(index) = self.batches.iter().position(|batch| batch.correlation_id == Some(correlation_id))
         else {
             return;
         };
-        let Response::Produced(outcome) = on_response else { return };
+        let Response::Produced(outcome) = response else { return };
         match outcome {
             Ok(base_offset) => self.on_acknowledged(index, *base_offset, env),
             Err(code) if index == 0 && *code == ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER => {

@@ -49,15 +49,10 @@ impl ReadCommittedConsumer {
         }
     }
 
-    pub(super) fn on_response(
-        &mut self,
-        correlation_id: u64,
-        on_response: &Response,
-        env: &mut ClientEnv<'_>,
-    ) {
-        let Some(id) = self.base.complete(correlation_id, on_response) else { return };
+    pub(super) fn on_response(&mut self, correlation_id: u64, response: &Response, env: &mut ClientEnv<'_>) {
+        let Some(id) = self.base.complete(correlation_id, response) else { return };
         let Some(position) = self.positions.get_mut(&id) else { return };
-        match on_response {
+        match response {
             Response::FetchedCommitted(batches, aborted) => {
                 env.oracle.check_committed_fetch(id, *position, batches, aborted);
                 if let Some(last) = batches.last() {

@@ -55,14 +55,9 @@ impl SchemaRegistryClient {
         decided.unwrap_or_else(|_| vec![Record::Noop])
     }
 
-    pub(super) fn on_response(
-        &mut self,
-        correlation_id: u64,
-        on_response: &Response,
-        env: &mut ClientEnv<'_>,
-    ) {
+    pub(super) fn on_response(&mut self, correlation_id: u64, reply: &Response, env: &mut ClientEnv<'_>) {
         let (Some((sent_us, is_read, was_ending)), Response::SchemaLog(response)) =
-            (self.base.complete(correlation_id, on_response), on_response)
+            (self.base.complete(correlation_id, reply), reply)
         else {
             return;
         };

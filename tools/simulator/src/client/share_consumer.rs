@@ -98,8 +98,8 @@ impl ShareConsumer {
             _ => AckType::Accept,
         };
         let acks: BTreeMap<_, _> = held.iter().map(|offset| (*offset, kind())).collect();
-        let repeats = env.random.one_in(20);
-        held.retain(|offset| repeats || acks[offset] == AckType::Renew);
+        let sends_duplicate = env.random.one_in(20);
+        held.retain(|offset| sends_duplicate || acks[offset] == AckType::Renew);
         queues::Request::Acknowledge(id, acks)
     }
 

@@ -179,14 +179,9 @@ impl StreamThread {
         self.base.needs_metadata = true;
     }
 
-    pub(super) fn on_response(
-        &mut self,
-        correlation_id: u64,
-        on_response: &Response,
-        env: &mut ClientEnv<'_>,
-    ) {
-        let Some(sent) = self.base.complete(correlation_id, on_response) else { return };
-        match (sent.kind, on_response) {
+    pub(super) fn on_response(&mut self, correlation_id: u64, reply: &Response, env: &mut ClientEnv<'_>) {
+        let Some(sent) = self.base.complete(correlation_id, reply) else { return };
+        match (sent.kind, reply) {
             (RequestKind::Heartbeat, Response::StreamsHeartbeat(response, epoch)) if *epoch >= sent.epoch => {
                 match ErrorCode(response.error_code) {
                     ErrorCode::NONE => self.on_heartbeat_accepted(sent.sent_us, response, env),
@@ -199,7 +194,7 @@ impl StreamThread {
             (RequestKind::Heartbeat, _) => self.on_request_failed(),
             (RequestKind::Offset(operation), _) => {
                 self.base.needs_metadata |=
-                    !self.ownership.on_offset_response(&sent.with_kind(operation), on_response, env)
+                    !self.ownership.on_offset_response(&sent.with_kind(operation), reply, env)
             }
         }
     }

@@ -83,16 +83,11 @@ impl Transactor {
         ));
     }
 
-    pub(super) fn on_response(
-        &mut self,
-        correlation_id: u64,
-        on_response: &Response,
-        env: &mut ClientEnv<'_>,
-    ) {
+    pub(super) fn on_response(&mut self, correlation_id: u64, response: &Response, env: &mut ClientEnv<'_>) {
         for instance in &mut self.instances {
             let is_sender = correlation_id / CORRELATION_IDS_PER_INSTANCE == u64::from(instance.number());
-            if is_sender || matches!(on_response, Response::Metadata(_)) {
-                instance.on_response(correlation_id, on_response, env);
+            if is_sender || matches!(response, Response::Metadata(_)) {
+                instance.on_response(correlation_id, response, env);
             }
         }
     }
@@ -108,11 +103,11 @@ impl Transactor {
 
 /// A step of the consume-transform-produce loop, which takes one request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Task {
+pub(super) enum Step {
     /// InitProducerId, with the current producer id and epoch to request an epoch bump (KIP-360).
-    Begin(Option<Producer>),
+    InitProducerId(Option<Producer>),
     /// OffsetFetch for the input position.
-    FindPosition,
+    FetchPosition,
     /// Fetch from the input partition.
     Read,
     /// AddPartitionsToTxn.
@@ -124,7 +119,7 @@ pub(super) enum Task {
     /// TxnOffsetCommit.
     CommitOffset,
     /// OffsetCommit outside the transaction, which rewinds the group so that the input is processed again.
-    SetBack,
+    Rewind,
     /// EndTxn: `true` commits and `false` aborts.
     End(bool),
 }

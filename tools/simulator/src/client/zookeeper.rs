@@ -21,7 +21,7 @@ use workload::LockState;
 
 use super::{ClientBase, ClientEnv};
 use crate::message::{Request, Response, ZnodeTraffic};
-use crate::znodes::Answer;
+use crate::znodes::Exchange;
 
 const IN_FLIGHT_MAX: usize = 3;
 const WELL_FORMED: &str = "the frame is well-formed";
@@ -197,14 +197,9 @@ impl ZooKeeperClient {
         }
     }
 
-    pub(super) fn on_response(
-        &mut self,
-        connection_id: u64,
-        on_response: &Response,
-        env: &mut ClientEnv<'_>,
-    ) {
-        let _ = self.base.complete(connection_id, on_response);
-        let Response::Znodes(delivery) = on_response else { return };
+    pub(super) fn on_response(&mut self, connection_id: u64, response: &Response, env: &mut ClientEnv<'_>) {
+        let _ = self.base.complete(connection_id, response);
+        let Response::Znodes(delivery) = response else { return };
         if connection_id != self.connection_count {
             return;
         }
@@ -231,7 +226,8 @@ impl ZooKeeperClient {
         let header = ReplyHeader::read(&mut frame).expect(WELL_FORMED);
         if header.xid == xid::EVENT {
             let event = Event::read(&mut frame).expect(WELL_FORMED);
-            env.trace.note(|| format!("session {} receives an event at {}: {event:?}", session.id, header.zxid));
+            env.trace
+                .note(|| format!("session {} receives an event at {}: {event:?}", session.id, header.zxid));
             env.oracle.count("events of watches", 1);
             session.lock.on_event(&event);
             return session.watches.on_event(&event, header.zxid, &env.oracle.znodes);
@@ -289,10 +285,10 @@ impl Session {
             ));
         }
         self.last_zxid = header.zxid;
-        let exchange = Answer {
+        let exchange = Exchange {
             session: self.id,
             request: zk::Request::read(kind, &mut request).expect(WELL_FORMED),
-            committed_then: sent.zxid_at_send,
+            zxid_at_send: sent.zxid_at_send,
             zxid: header.zxid,
             reply: match header.error {
                 ErrorCode::OK => Ok(Reply::read(kind, &mut body).expect(WELL_FORMED)),

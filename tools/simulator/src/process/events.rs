@@ -62,7 +62,7 @@ impl Process {
             }
             Event::DeletionAcknowledged(id, before) => env.oracle.on_delete_acknowledged(id, before),
             Event::Compacted(id, retained) => env.oracle.on_compacted(id, self.id, &retained),
-            Event::Verified(id, content) => env.oracle.check_repaired(id, self.id, &content),
+            Event::CommittedContent(id, content) => env.oracle.check_repaired(id, self.id, &content),
             Event::Truncated { id, restart_at, truncate_to } => {
                 if let Some((start, log)) = restart_at.zip(env.machine.log(id)) {
                     env.oracle.check_seeded_producers(&log, start);

@@ -22,7 +22,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use coord::group::Now;
 use coord::types::BrokerId;
-use storage::clock::{ClockGuard, MonotonicMs, ProvenWallClockMs, WallClockMs};
+use storage::clock::{ClockGuard, MonotonicMs, ValidatedWallClockMs, WallClockMs};
 
 use super::message::{Address, Message};
 use super::oracle::Oracle;
@@ -91,7 +91,7 @@ pub(crate) struct Process {
     clock: Clock,
     guard: ClockGuard,
     /// The validated wall clock time, as of the last tick.
-    proven_ms: ProvenWallClockMs,
+    validated_ms: ValidatedWallClockMs,
     /// The id of the current connection to each peer.
     connected: BTreeMap<BrokerId, u64>,
     /// Whether recovery has finished and the logs are open.
@@ -109,7 +109,7 @@ impl Process {
             settings,
             clock,
             guard: ClockGuard::new(0, None, wall_ms, now_ms.0),
-            proven_ms: ProvenWallClockMs(wall_ms.0),
+            validated_ms: ValidatedWallClockMs(wall_ms.0),
             connected: BTreeMap::new(),
             are_logs_open: false,
             next_maintenance_ms: MonotonicMs::default(),
@@ -145,7 +145,7 @@ impl Process {
 
     fn tick(&mut self, env: &mut Env<'_>) {
         let now_ms = self.now_ms(env);
-        self.proven_ms = self.guard.observe(self.now(env).wall, now_ms.0).0;
+        self.validated_ms = self.guard.observe(self.now(env).wall, now_ms.0).0;
         if now_ms >= self.next_maintenance_ms && self.are_logs_open {
             self.next_maintenance_ms = now_ms + settings::MAINTENANCE_MS;
             env.machine.maintain(self.now(env));
@@ -201,6 +201,6 @@ impl Process {
 
     fn now(&self, env: &Env<'_>) -> Now {
         let monotonic = self.now_ms(env);
-        Now { monotonic, wall: WallClockMs(monotonic.0) + env.clock_ahead_ms, proven: self.proven_ms }
+        Now { monotonic, wall: WallClockMs(monotonic.0) + env.clock_ahead_ms, validated: self.validated_ms }
     }
 }

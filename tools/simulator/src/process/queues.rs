@@ -8,7 +8,7 @@ use broker_engine::coordinators::location::locate_coordinator;
 use broker_engine::coordinators::operations;
 use broker_engine::data::host::AppendHost;
 use broker_engine::data::partitions::{LeaderPartition, TopicName, find_leader_partition, find_topic};
-use broker_engine::node::share_sessions::{CLOSE, Holder};
+use broker_engine::node::share_sessions::{FINAL_EPOCH, Holder};
 use broker_engine::replication::Host;
 use broker_engine::share::acknowledge;
 use broker_engine::share::fetch::{self, ShareFetch};
@@ -46,18 +46,20 @@ async fn respond(shard: &Rc<Shard>, member: usize, request: Request) -> Result<R
     }
     let key = (GROUP.to_owned(), member.to_string());
     let holder = shard.share_sessions().open(&key, &[])?.0.holder;
-    let led = |id: storage::TopicIdPartition| {
+    let leader_partition = |id: storage::TopicIdPartition| {
         find_leader_partition(shard, find_topic(&shard.image(), TopicName::Id(id.topic_id))?, id.partition.0)
     };
     match request {
         Request::Heartbeat => heartbeat(shard, key.1).await,
         Request::Fetch { id, records, is_strict } => {
             let fetch = ShareFetch::new(Arc::clone(&holder), records, is_strict, records, MAX_BYTES);
-            acquire(shard, (member, holder), led(id)?, fetch).await
+            acquire(shard, (member, holder), leader_partition(id)?, fetch).await
         }
         Request::Acknowledge(id, acks) => {
-            let (epoch, types) =
-                (led(id)?.leader_epoch, acks.values().map(|kind| *kind as i8).collect::<Vec<_>>());
+            let (epoch, types) = (
+                leader_partition(id)?.leader_epoch,
+                acks.values().map(|kind| *kind as i8).collect::<Vec<_>>(),
+            );
             let batches = acks.keys().zip(types.chunks(1)).map(|(offset, kind)| (*offset, *offset, kind));
             let durable = acknowledge::apply(
                 shard,
@@ -76,7 +78,7 @@ async fn respond(shard: &Rc<Shard>, member: usize, request: Request) -> Result<R
             Ok(Response::Done)
         }
         Request::Disconnect => {
-            shard.share_sessions().advance(&key, CLOSE, &[], &[])?;
+            shard.share_sessions().advance(&key, FINAL_EPOCH, &[], &[])?;
             acknowledge::release_all(&**shard, &holder);
             shard.emit(Event::Queue(ShareEvent::Disconnected { member }));
             Ok(Response::Done)
@@ -105,12 +107,13 @@ async fn heartbeat(shard: &Rc<Shard>, member_id: String) -> Result<Response, Err
 async fn acquire(
     shard: &Rc<Shard>,
     (member, holder): (usize, Arc<Holder>),
-    led: LeaderPartition,
+    leader_partition: LeaderPartition,
     fetch: ShareFetch,
 ) -> Result<Response, ErrorCode> {
-    shard.timeout(MAX_WAIT, fetch::wait(Rc::clone(shard), holder, Few::one(led), 1)).await;
+    shard.timeout(MAX_WAIT, fetch::wait(Rc::clone(shard), holder, Few::one(leader_partition), 1)).await;
     let began_us = shard.virtual_us();
-    let Some((id, result)) = fetch.acquire(Rc::clone(shard), Few::one(led)).await.results.pop() else {
+    let Some((id, result)) = fetch.acquire(Rc::clone(shard), Few::one(leader_partition)).await.results.pop()
+    else {
         return Ok(Response::Done);
     };
     let delivery = result?;
@@ -126,7 +129,7 @@ async fn acquire(
     assert!(offsets.iter().all(is_sent), "each acquired record is in the response once");
     shard.emit(Event::Queue(ShareEvent::Delivered {
         id,
-        epoch: led.leader_epoch,
+        epoch: leader_partition.leader_epoch,
         token: delivery.token,
         member,
         acquired: delivery.acquired,

@@ -158,8 +158,8 @@ impl Process {
         let now_ms = self.now(env).wall;
         let shard = Rc::clone(env.machine.shard());
         let replica = shard.replicas().get(&id).ok_or(ErrorCode::NOT_LEADER_OR_FOLLOWER)?;
-        let validated =
-            validate(batch, &ValidationLimits::default(), now_ms.0).expect("simulated producers send valid batches");
+        let validated = validate(batch, &ValidationLimits::default(), now_ms.0)
+            .expect("simulated producers send valid batches");
         let leader_epoch = replica.leader_epoch();
         let context = AppendContext { leader_epoch, now_ms, origin: Origin::Client, transaction_version: 0 };
         let appended = replicas::append(&shard, &replica, batch, &validated, context, true);

@@ -111,22 +111,22 @@ async fn produce(
     id: TopicIdPartition,
     records: Bytes,
 ) -> Result<Offset, ErrorCode> {
-    let led = {
+    let leader = {
         let image = shard.image();
         let topic = image.topic_by_id(id.topic_id).ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)?;
         find_leader_partition(shard, topic, id.partition.0)?
     };
     let client =
         TransactionalClient { transactional_id, not_in_transaction: ErrorCode::TRANSACTION_ABORTABLE };
-    let append = PartitionAppend { id, leader_epoch: led.leader_epoch, records, validation: None };
-    let rules = AppendOptions {
+    let append = PartitionAppend { id, leader_epoch: leader.leader_epoch, records, validation: None };
+    let options = AppendOptions {
         allow_zstd: true,
         wait_until_durable: true,
         acks_all: true,
         timeout: PRODUCE_TIMEOUT,
         transaction_version: version,
     };
-    let results = append::append_all(shard, &client, Few::one(append), rules).await;
+    let results = append::append_all(shard, &client, Few::one(append), options).await;
     let result = results.into_iter().next().expect("one result per append");
     result.map(|success| Offset(success.base_offset)).map_err(|failure| failure.code)
 }

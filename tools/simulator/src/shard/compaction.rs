@@ -63,7 +63,8 @@ pub(super) async fn clean(shard: &Rc<Shard>) {
 async fn clean_one(shard: &Rc<Shard>) -> bool {
     let config = CleanerConfig { dedupe_buffer_bytes: 1 << 16, io_buffer_bytes: 1 << 10 };
     // A failed compaction is retried in a later round.
-    let Ok(Some(report)) = shard.store().clean_next(&**shard, &config, shard.now.get().proven).await else {
+    let Ok(Some(report)) = shard.store().clean_next(&**shard, &config, shard.now.get().validated).await
+    else {
         return false;
     };
     let Some(log) = shard.store().partition(&report.partition) else { return true };

@@ -111,7 +111,10 @@ impl LogContent {
     /// Truncates to `to`, which must be a batch boundary.
     pub(crate) fn truncate(&mut self, to: Offset) {
         let is_split = |batch: &StoredBatch| batch.span.base_offset < to && batch.span.end_offset > to;
-        assert!(to <= self.end() && !self.batches.iter().any(is_split), "truncation must be at a batch boundary");
+        assert!(
+            to <= self.end() && !self.batches.iter().any(is_split),
+            "truncation must be at a batch boundary"
+        );
         self.batches.retain(|batch| batch.span.end_offset <= to);
         self.start = self.start.min(to);
         self.end = to;

@@ -52,7 +52,7 @@ pub(crate) enum Event {
     Compacted(TopicIdPartition, LogContent),
     /// The committed content of a repaired or moved log, for the oracle to check. Compacted logs use
     /// `Compacted` instead.
-    Verified(TopicIdPartition, LogContent),
+    CommittedContent(TopicIdPartition, LogContent),
     /// A truncation has started. A crash may leave the log in its old or its new state.
     TruncationStarted(TopicIdPartition),
     /// A truncation is durable.
@@ -100,7 +100,7 @@ impl Event {
     pub(super) fn committed_content(log: &PartitionLog<SimDisk>, content: LogContent) -> Self {
         match log.config().cleanup_compact {
             true => Event::Compacted(log.id(), content),
-            false => Event::Verified(log.id(), content),
+            false => Event::CommittedContent(log.id(), content),
         }
     }
 }

@@ -125,9 +125,9 @@ impl Incarnation {
         let (shard, is_maintaining) = (self.shard.clone(), self.is_maintaining.clone());
         self.spawn(async move {
             let now = shard.now.get();
-            let ticked = shard.store().tick(now.monotonic, now.proven).await;
+            let ticked = shard.store().tick(now.monotonic, now.validated).await;
             // The store's own tasks report failures.
-            let _ = ticked.and(shard.store().enforce_retention(now.proven).await.map(drop));
+            let _ = ticked.and(shard.store().enforce_retention(now.validated).await.map(drop));
             replicas::on_log_starts_changed(&shard);
             compaction::clean(&shard).await;
             scrub::scrub(&shard).await;
@@ -159,7 +159,7 @@ impl Incarnation {
             let shard = self.shard.clone();
             self.spawn(async move {
                 let now = shard.now.get();
-                let _ = shard.store().tick(now.monotonic, now.proven).await;
+                let _ = shard.store().tick(now.monotonic, now.validated).await;
             });
         }
     }
@@ -205,7 +205,10 @@ pub(super) async fn open(shard: &Rc<Shard>, config: StoreConfig) -> Result<(), S
     shard.notify_coordinators(ShardChange::LogsOpened);
     shard.notify_coordinators(ShardChange::AppendsEnabled);
     broker_engine::repair::start(shard).await;
-    assert!(broker_engine::metadata::replicas::open(shard), "the broker must be registered before its logs are opened");
+    assert!(
+        broker_engine::metadata::replicas::open(shard),
+        "the broker must be registered before its logs are opened"
+    );
     super::remote::start(shard);
     Ok(())
 }

@@ -127,7 +127,10 @@ impl LogModel {
         // start.
         let (durable, end) = (self.durable.appended_end(), self.appended.end());
         if found.end() < durable || found.end() > end {
-            return Some(format!("the log ends at {}, but should end between {durable} and {end}", found.end()));
+            return Some(format!(
+                "the log ends at {}, but should end between {durable} and {end}",
+                found.end()
+            ));
         }
         if is_compacted {
             return None;

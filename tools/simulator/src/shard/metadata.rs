@@ -38,7 +38,7 @@ impl MetadataHost for Shard {
             config.delete_retention_ms = ms.parse().expect("delete.retention.ms is a number");
         }
         if topic_configs.contains_key("remote.storage.enable") {
-            super::remote::tiered(config)
+            super::remote::tiered_config(config)
         } else {
             config
         }

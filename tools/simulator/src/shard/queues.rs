@@ -7,7 +7,7 @@ use broker_engine::node::share_sessions::ShareSessions;
 use broker_engine::replication::Host;
 use broker_engine::share::{Queues, ShareHost};
 use broker_runtime::budget::Budget;
-use coord::security::Rules;
+use coord::security::AuthorizerConfig;
 
 use super::Shard;
 
@@ -55,7 +55,7 @@ impl ShareHost for Shard {
         job()
     }
 
-    fn acl_rules(&self) -> Option<Arc<Rules>> {
+    fn acl_rules(&self) -> Option<Arc<AuthorizerConfig>> {
         None
     }
 

@@ -42,14 +42,14 @@ pub(super) fn remote_settings(seed: u64) -> RemoteSettings {
         host_name: "simulator".to_owned(),
         point_interval_ms: 200 << random.below(2),
         point_retention_ms: 100 << random.below(4),
-        base_rounds: 4 << random.below(3),
+        repack_interval_points: 4 << random.below(3),
         tiers_all_topics: false,
         copy_quota: Default::default(),
         fetch_quota: Default::default(),
     }
 }
 
-pub(super) fn tiered(config: LogConfig) -> LogConfig {
+pub(super) fn tiered_config(config: LogConfig) -> LogConfig {
     let tiering = Tiering {
         local_retention_ms: -1,
         local_retention_bytes: 0,
@@ -73,7 +73,7 @@ pub(super) fn start(shard: &Rc<Shard>) {
                 dedupe_buffer_bytes: 400 << cleaner.random.borrow_mut().below(4),
                 io_buffer_bytes: 1 << 10,
             };
-            if remote::compact_next(&cleaner, &*cleaner, &config, cleaner.now.get().proven).await {
+            if remote::compact_next(&cleaner, &*cleaner, &config, cleaner.now.get().validated).await {
                 cleaner.emit(Event::Count("compactions in the bucket"));
             }
         }

@@ -20,7 +20,7 @@ use futures::channel::mpsc;
 use protocol::records::{
     BatchBuilder, BatchOptions, EndTxnMarker, Origin, ValidationLimits, end_txn_marker, validate,
 };
-use storage::clock::{MonotonicMs, ProvenWallClockMs, WallClockMs};
+use storage::clock::{MonotonicMs, ValidatedWallClockMs, WallClockMs};
 use storage::{AppendContext, LeaderEpoch, Offset, PartitionId, TopicIdPartition};
 use uuid::Uuid;
 
@@ -31,7 +31,7 @@ use crate::message::OFFSETS_TOPIC;
 use crate::random::Random;
 use crate::settings::Settings;
 
-const ME: BrokerId = BrokerId(0);
+const LOCAL: BrokerId = BrokerId(0);
 const OTHER: BrokerId = BrokerId(1);
 
 /// A broker that applies the metadata that a test commits.
@@ -54,11 +54,11 @@ impl Broker {
         let mut random = Random::new(1);
         let mut profile = Profile::generate(&mut random);
         profile.max_sync_us = 1_000;
-        let mut machine = Machine::new(ME, &profile, &Settings::default(), &mut random);
+        let mut machine = Machine::new(LOCAL, &profile, &Settings::default(), &mut random);
         machine.boot(7, Conditions::default());
         let mut committed = MetadataImage::new();
         let registration = MetadataRecord::RegisterBroker(BrokerRegistration {
-            id: ME,
+            id: LOCAL,
             incarnation_id: Uuid::from_u128(1),
             broker_epoch: 0,
             fenced: false,
@@ -109,8 +109,8 @@ impl Broker {
     /// Runs the shard's ready tasks without advancing time.
     fn run(&mut self) {
         let monotonic = MonotonicMs(self.now_us as i64 / 1_000);
-        let (wall, proven) = (WallClockMs(monotonic.0), ProvenWallClockMs(monotonic.0));
-        self.machine.set_now(Now { monotonic, wall, proven });
+        let (wall, validated) = (WallClockMs(monotonic.0), ValidatedWallClockMs(monotonic.0));
+        self.machine.set_now(Now { monotonic, wall, validated });
         self.machine.run();
         while let Some(event) = self.machine.next_event() {
             match event {
@@ -134,7 +134,12 @@ impl Broker {
     fn settle(&mut self) {
         self.run();
         while self.applied < self.index || self.is_loading() {
-            assert!(self.now_us < 60_000_000, "timed out after applying entry {} of {}", self.applied, self.index);
+            assert!(
+                self.now_us < 60_000_000,
+                "timed out after applying entry {} of {}",
+                self.applied,
+                self.index
+            );
             self.step();
         }
         assert_eq!(*self.machine.shard().image(), self.committed);
@@ -179,7 +184,7 @@ impl Broker {
     }
 
     /// The partitions for which the broker has a group coordinator.
-    fn coordinated(&self) -> BTreeSet<i32> {
+    fn coordinator_partitions(&self) -> BTreeSet<i32> {
         self.machine
             .shard()
             .groups()
@@ -206,7 +211,7 @@ fn large_topic(id: u128, name: &str, partitions: i32) -> MetadataRecord {
         topic_id: Uuid::from_u128(id),
         name: name.into(),
         configs: Vec::new(),
-        partitions: (0..partitions).map(|_| with_replicas(&[ME]).into()).collect(),
+        partitions: (0..partitions).map(|_| with_replicas(&[LOCAL]).into()).collect(),
     }
 }
 
@@ -299,7 +304,7 @@ fn a_partition_that_is_reassigned_back_starts_with_an_empty_log() {
     let mut broker = Broker::new();
     broker.commit([topic(1, "t")]);
     broker.commit([reassign(1, &[OTHER], 1)]);
-    broker.commit([reassign(1, &[OTHER, ME], 2)]);
+    broker.commit([reassign(1, &[OTHER, LOCAL], 2)]);
     broker.settle();
     assert_eq!(broker.history, [(partition(1), true), (partition(1), false), (partition(1), true)]);
     assert!(broker.machine.shard().replicas().get(&partition(1)).is_some(), "the replica is a follower");
@@ -311,15 +316,15 @@ fn a_compacted_log_is_suspect_if_a_snapshot_may_hide_the_removal_of_its_replica(
         leader_epoch: LeaderEpoch(2),
         partition_epoch: 2,
         in_sync_replicas: [OTHER].into(),
-        adding_replicas: [ME].into(),
-        ..with_replicas(&[OTHER, ME])
+        adding_replicas: [LOCAL].into(),
+        ..with_replicas(&[OTHER, LOCAL])
     };
     let cases = [
         (OFFSETS_TOPIC, adding.clone(), true),
         ("not-compacted", adding.clone(), false),
         (OFFSETS_TOPIC, PartitionImage { adding_replicas: [].into(), ..adding.clone() }, false),
-        (OFFSETS_TOPIC, PartitionImage { in_sync_replicas: [OTHER, ME].into(), ..adding.clone() }, false),
-        (OFFSETS_TOPIC, PartitionImage { eligible_leader_replicas: [ME].into(), ..adding.clone() }, false),
+        (OFFSETS_TOPIC, PartitionImage { in_sync_replicas: [OTHER, LOCAL].into(), ..adding.clone() }, false),
+        (OFFSETS_TOPIC, PartitionImage { eligible_leader_replicas: [LOCAL].into(), ..adding.clone() }, false),
     ];
     for (name, state, is_suspect) in cases {
         let mut broker = Broker::new();
@@ -328,7 +333,7 @@ fn a_compacted_log_is_suspect_if_a_snapshot_may_hide_the_removal_of_its_replica(
             _ => Vec::new(),
         };
         let topic_id = Uuid::from_u128(1);
-        let partitions = vec![with_replicas(&[ME]).into()];
+        let partitions = vec![with_replicas(&[LOCAL]).into()];
         broker.commit([MetadataRecord::Topic { topic_id, name: name.into(), configs, partitions }]);
         broker.settle();
         broker.fill(partition(1));
@@ -349,24 +354,24 @@ fn coordinators_start_and_stop_with_their_partitions() {
     let mut broker = Broker::new();
     broker.commit([topic(1, OFFSETS_TOPIC)]);
     broker.settle();
-    assert_eq!(broker.coordinated(), BTreeSet::from([0]));
+    assert_eq!(broker.coordinator_partitions(), BTreeSet::from([0]));
 
     // The coordinator stops before its log is deleted.
     broker.commit([remove(1)]);
     broker.run();
-    assert_eq!(broker.coordinated(), BTreeSet::new());
+    assert_eq!(broker.coordinator_partitions(), BTreeSet::new());
     assert!(broker.applied < broker.index, "the log is being deleted");
 
     broker.commit([topic(2, OFFSETS_TOPIC)]);
     broker.settle();
-    assert_eq!(broker.coordinated(), BTreeSet::from([0]));
+    assert_eq!(broker.coordinator_partitions(), BTreeSet::from([0]));
     broker.commit([reassign(2, &[OTHER], 1)]);
     broker.settle();
-    assert_eq!(broker.coordinated(), BTreeSet::new());
+    assert_eq!(broker.coordinator_partitions(), BTreeSet::new());
 
     broker.commit_as_snapshot(&[remove(2), topic(3, OFFSETS_TOPIC)]);
     broker.settle();
-    assert_eq!(broker.coordinated(), BTreeSet::from([0]));
+    assert_eq!(broker.coordinator_partitions(), BTreeSet::from([0]));
     assert_eq!(broker.stored(), [partition(3)]);
 }
 

@@ -6,7 +6,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 use bytes::Bytes;
-use storage::remote::{Bucket, Checksummed, Pending, PointId, Points, RemoteError, Upload};
+use storage::remote::{
+    Bucket, BucketFuture, Checksummed, RemoteError, RestorePointId, RestorePoints, Upload,
+};
 
 use super::points::CheckedPoint;
 use crate::random::Random;
@@ -27,10 +29,10 @@ pub(crate) struct Objects {
     pub outage_until_us: u64,
     /// The names of restore points that have yet to be checked.
     pub(super) unchecked: Vec<String>,
-    pub(super) checked: BTreeMap<PointId, CheckedPoint>,
+    pub(super) checked: BTreeMap<RestorePointId, CheckedPoint>,
     /// The restore point that is being restored.
-    pub(super) restoring: Option<PointId>,
-    pub(super) problem: Option<String>,
+    pub(super) restoring: Option<RestorePointId>,
+    pub(super) violation: Option<String>,
     pub(super) deleted_chunks: u64,
     /// The original contents of lost or corrupted objects, visible only to the simulator's checks.
     pub(super) originals: BTreeMap<String, Bytes>,
@@ -41,15 +43,15 @@ impl Objects {
         self.stored.range(format!("{directory}/")..format!("{directory}0")).map(|(name, _)| name)
     }
 
-    pub(super) fn points(&self) -> Points {
-        Points::new(self.list("points").filter_map(|name| PointId::parse(file_name(name))))
+    pub(super) fn points(&self) -> RestorePoints {
+        RestorePoints::new(self.list("points").filter_map(|name| RestorePointId::parse(file_name(name))))
     }
 
     fn put(&mut self, name: String, bytes: Bytes) {
         self.unchecked.extend(name.starts_with("points/").then(|| name.clone()));
         let was_damaged = self.originals.remove(&name).is_some();
         if self.stored.insert(name.clone(), bytes.clone()).is_some_and(|old| old != bytes && !was_damaged) {
-            self.problem = Some(format!("{name} is overwritten"));
+            self.violation = Some(format!("{name} is overwritten"));
         }
     }
 
@@ -87,17 +89,17 @@ impl Objects {
 
     /// Whether a fault has damaged an object that the newest restore point needs.
     pub(crate) fn has_damage(&self) -> bool {
-        self.newest_damaged().is_some()
+        self.damaged_object_in_newest_point().is_some()
     }
 
-    pub(super) fn newest_damaged(&self) -> Option<&String> {
+    pub(super) fn damaged_object_in_newest_point(&self) -> Option<&String> {
         let is_needed = |name: &&String| {
             self.checked.last_key_value().is_some_and(|(_, newest)| newest.objects.contains(*name))
         };
         self.originals.keys().find(is_needed)
     }
 
-    pub(super) fn newest_number(&self) -> u64 {
+    pub(super) fn newest_point_number(&self) -> u64 {
         self.checked.last_key_value().map_or(0, |(id, _)| id.number)
     }
 
@@ -116,7 +118,7 @@ impl Objects {
     fn delete(&mut self, names: &[String]) {
         let kept = self.points().kept;
         // A predecessor's restore point counts as expired if this request deletes it.
-        let expires = |id: &PointId| {
+        let expires = |id: &RestorePointId| {
             kept.last().is_some_and(|last| id.owner < last.owner)
                 && names.iter().any(|name| file_name(name) == id.file())
         };
@@ -129,7 +131,7 @@ impl Objects {
                 .iter()
                 .find(|(id, checked)| needed.contains(id) && checked.objects.contains(name))
             {
-                self.problem = Some(format!("{name} is deleted, but {id:?} needs it"));
+                self.violation = Some(format!("{name} is deleted, but {id:?} needs it"));
             }
         }
     }
@@ -183,7 +185,7 @@ impl BucketClient {
         action: &'static str,
         name: &str,
         serve: impl FnOnce(&Self, &str) -> Result<T, &'static str> + 'static,
-    ) -> Pending<T> {
+    ) -> BucketFuture<T> {
         let (client, name) = (self.clone(), name.to_owned());
         Box::pin(async move {
             let served = client.simulate_transit().await.and_then(|()| serve(&client, &name));
@@ -209,7 +211,7 @@ impl BucketClient {
 }
 
 impl Bucket for BucketClient {
-    fn put(&self, name: &str, bytes: Bytes) -> Pending<()> {
+    fn put(&self, name: &str, bytes: Bytes) -> BucketFuture<()> {
         // Copy the buffer, because the original is charged to the broker's memory budget.
         let bytes = Bytes::copy_from_slice(&bytes);
         self.request("write", name, move |client, name| {
@@ -223,13 +225,13 @@ impl Bucket for BucketClient {
         })
     }
 
-    fn begin_upload(&self, name: &str) -> Pending<Box<dyn Upload>> {
+    fn begin_upload(&self, name: &str) -> BucketFuture<Box<dyn Upload>> {
         self.request("write", name, |client, name| {
             Ok(Box::new(MultipartUpload(client.clone(), name.to_owned(), Vec::new())) as Box<dyn Upload>)
         })
     }
 
-    fn read(&self, name: &str, position: u64, lengths: Vec<usize>) -> Pending<Vec<Checksummed>> {
+    fn read(&self, name: &str, position: u64, lengths: Vec<usize>) -> BucketFuture<Vec<Checksummed>> {
         self.request("read", name, move |client, name| {
             let mut body = client.body(name)?;
             if body.len() < position as usize + lengths.iter().sum::<usize>() {
@@ -240,13 +242,13 @@ impl Bucket for BucketClient {
         })
     }
 
-    fn get(&self, name: &str, max_bytes: usize) -> Pending<Option<Bytes>> {
+    fn get(&self, name: &str, max_bytes: usize) -> BucketFuture<Option<Bytes>> {
         self.request("read", name, move |client, name| {
             Ok(Some(client.body(name)?).filter(|body| body.len() <= max_bytes))
         })
     }
 
-    fn list_sizes(&self, directory: &str) -> Pending<Vec<(String, u64)>> {
+    fn list_sizes(&self, directory: &str) -> BucketFuture<Vec<(String, u64)>> {
         self.request("list", directory, |client, directory| {
             let bucket = client.bucket.borrow();
             let originals = bucket
@@ -258,7 +260,7 @@ impl Bucket for BucketClient {
         })
     }
 
-    fn list_directories(&self, directory: &str) -> Pending<Vec<String>> {
+    fn list_directories(&self, directory: &str) -> BucketFuture<Vec<String>> {
         self.request("list", directory, |client, directory| {
             let child = |name: &String| Some(name[directory.len() + 1..].split_once('/')?.0.to_owned());
             Ok(Vec::from_iter(
@@ -267,7 +269,7 @@ impl Bucket for BucketClient {
         })
     }
 
-    fn delete(&self, names: &[String]) -> Pending<()> {
+    fn delete(&self, names: &[String]) -> BucketFuture<()> {
         let names = names.to_vec();
         self.request("delete", "objects", move |client, _| {
             client.bucket.borrow_mut().delete(&names);
@@ -288,12 +290,12 @@ impl Bucket for BucketClient {
 struct MultipartUpload(BucketClient, String, Vec<u8>);
 
 impl Upload for MultipartUpload {
-    fn put_part(&mut self, bytes: Bytes) -> Pending<()> {
+    fn put_part(&mut self, bytes: Bytes) -> BucketFuture<()> {
         self.2.extend_from_slice(&bytes);
         self.0.request("write", &self.1, |_, _| Ok(()))
     }
 
-    fn complete(self: Box<Self>) -> Pending<()> {
+    fn complete(self: Box<Self>) -> BucketFuture<()> {
         self.0.put(&self.1, self.2.into())
     }
 }

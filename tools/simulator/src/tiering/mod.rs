@@ -2,15 +2,15 @@
 //! `catalog` checks manifests and seeded producer state, `restore` ends a run by restoring a new cluster, and
 //! `faults` destroys objects and catalogs or copies a cluster.
 
-mod accidents;
 mod bucket;
 mod catalog;
+mod faults;
 mod points;
 mod restore;
 
-pub(crate) use accidents::Snapshot;
 pub(crate) use bucket::{BucketClient, SimBucket};
 pub(crate) use catalog::Manifests;
+pub(crate) use faults::ClusterCopy;
 pub(crate) use restore::Predecessor;
 
 use super::random::Random;

@@ -11,7 +11,8 @@ use futures::FutureExt;
 use protocol::records::{EndTxnMarker, RecordIter};
 use storage::remote::codec::Document;
 use storage::remote::{
-    Archive, MarkerKind, PackSizes, Page, Point, PointId, SavedLog, SavedLogs, directory_of,
+    BackupStore, MarkerKind, PackSizes, Page, RestorePoint, RestorePointId, SavedLog, SavedLogs,
+    directory_for_generation,
 };
 use storage::{Offset, ProducerId, TopicIdPartition};
 
@@ -40,7 +41,8 @@ impl World {
         let Some(bucket) = self.bucket.clone() else { return };
         let Some(backup) = self.oracle.committed_image.backup().cloned() else { return };
         bucket.borrow_mut().complete_delayed_writes(self.now_us);
-        let parse_own = |name: &str| PointId::parse(file_name(name)).filter(|id| id.owner == backup.owner);
+        let parse_own =
+            |name: &str| RestorePointId::parse(file_name(name)).filter(|id| id.owner == backup.owner);
         let new: Vec<_> =
             bucket.borrow_mut().unchecked.extract_if(.., |name| parse_own(name).is_some()).collect();
         for id in new
@@ -52,7 +54,7 @@ impl World {
             self.trace.note(|| format!("the bucket has {id:?}"));
             self.oracle
                 .count(if id.is_complete { "complete restore points" } else { "partial restore points" }, 1);
-            match check(&self.oracle, Archive { bucket: &client, id: backup.id }, id)
+            match check(&self.oracle, BackupStore { bucket: &client, id: backup.id }, id)
                 .now_or_never()
                 .expect("the checker's bucket requests complete immediately")
             {
@@ -60,7 +62,7 @@ impl World {
                 Err(error) => self.oracle.fail_unconditionally(format!("{id:?}: {error}")),
             }
         }
-        if let Some(problem) = bucket.borrow().problem.clone() {
+        if let Some(problem) = bucket.borrow().violation.clone() {
             self.oracle.fail_unconditionally(problem);
         }
     }
@@ -84,7 +86,9 @@ impl World {
                 return Some(format!("no restore point has all of {id}"));
             }
         }
-        bucket.newest_damaged().map(|name| format!("the newest restore point needs {name}, which is damaged"))
+        bucket
+            .damaged_object_in_newest_point()
+            .map(|name| format!("the newest restore point needs {name}, which is damaged"))
     }
 
     /// Like `incomplete_point`, but also requires that the health check passes, and that unreferenced chunks
@@ -99,7 +103,7 @@ impl World {
         // restore points for days. Chunks that a cluster copy uploaded before it detected the lease are kept
         // if their writer or offsets are ahead of the partition's.
         if bucket.points().has_predecessor(id.owner)
-            || self.snapshot.as_ref().is_some_and(|copy| copy.has_started())
+            || self.cluster_copy.as_ref().is_some_and(|copy| copy.has_started())
         {
             return None;
         }
@@ -121,8 +125,8 @@ impl World {
         let mut markers = MarkerKind::Quarantine.list(&client, None).now_or_never()?.ok()?;
         // Quarantined chunks may remain if they hold a predecessor's later records or, after a clock jump, if
         // their marker is ahead of some node's validated time.
-        let proven_ms = self.nodes.iter().map(|node| node.machine.shard().now.get().proven.0).min()?;
-        markers.retain(|marker| self.predecessor.is_some() || marker.time_ms > proven_ms);
+        let validated_ms = self.nodes.iter().map(|node| node.machine.shard().now.get().validated.0).min()?;
+        markers.retain(|marker| self.predecessor.is_some() || marker.time_ms > validated_ms);
         let is_kept = |name: &String| {
             newest.objects.contains(name)
                 || markers.iter().any(|marker| marker.object.name(marker.id) == *name)
@@ -131,14 +135,14 @@ impl World {
     }
 }
 
-async fn check(oracle: &Oracle, archive: Archive<'_>, id: PointId) -> CheckResult<CheckedPoint> {
+async fn check(oracle: &Oracle, store: BackupStore<'_>, id: RestorePointId) -> CheckResult<CheckedPoint> {
     let (point, mut image, mut checked) =
-        (archive.point(id).await?, MetadataImage::new(), CheckedPoint::default());
-    image.replay_all(&decode_entry(&archive.metadata(&point)?)?)?;
+        (store.point(id).await?, MetadataImage::new(), CheckedPoint::default());
+    image.replay_all(&decode_entry(&store.metadata(&point)?)?)?;
     checked
         .objects
-        .extend(point.packs.iter().map(|pack| archive.pack_name(pack)).chain([archive.point_name(&id)]));
-    let SavedLogs { logs, sizes, mut lost_packs } = archive.logs(&point, |_| true).await?;
+        .extend(point.packs.iter().map(|pack| store.pack_name(pack)).chain([store.point_name(&id)]));
+    let SavedLogs { logs, sizes, mut lost_packs } = store.logs(&point, |_| true).await?;
     lost_packs.pop().map_or(Ok(()), Err)?;
     for topic in image
         .topics()
@@ -153,7 +157,7 @@ async fn check(oracle: &Oracle, archive: Archive<'_>, id: PointId) -> CheckResul
             let saved = logs.get(&id).ok_or_else(|| format!("{id} is absent"))?;
             let offsets =
                 saved.manifest.as_ref().map_or(saved.start, |manifest| manifest.log_start)..saved.end;
-            let found = read(archive, &sizes, id, saved, &mut checked).await?;
+            let found = read(store, &sizes, id, saved, &mut checked).await?;
             compare(
                 oracle,
                 TopicIdPartition { topic_id: origin.id, ..id },
@@ -173,7 +177,7 @@ async fn check(oracle: &Oracle, archive: Archive<'_>, id: PointId) -> CheckResul
 }
 
 async fn read(
-    archive: Archive<'_>,
+    store: BackupStore<'_>,
     sizes: &PackSizes,
     id: TopicIdPartition,
     saved: &SavedLog,
@@ -185,18 +189,18 @@ async fn read(
             .manifest
             .iter()
             .flat_map(|manifest| manifest.generations())
-            .map(|generation| directory_of(id, generation)),
+            .map(|generation| directory_for_generation(id, generation)),
     );
     for extent in saved.manifest.iter().flat_map(|manifest| &manifest.extents) {
         let name = extent.object.name(id);
         let chunks = if extent.is_page {
-            Page::from_bytes(&archive.bucket.get(&name, usize::MAX).await?.unwrap_or_default())?.chunks
+            Page::from_bytes(&store.bucket.get(&name, usize::MAX).await?.unwrap_or_default())?.chunks
         } else {
             vec![*extent]
         };
         checked.objects.insert(name);
         for chunk in chunks.iter().filter(|chunk| chunk.end > extent.start) {
-            let bytes = archive
+            let bytes = store
                 .bucket
                 .get(&chunk.object.name(id), usize::MAX)
                 .await?
@@ -208,10 +212,10 @@ async fn read(
         }
     }
     for (pack, piece) in &saved.pieces {
-        let packed = StoredBatch::parse_all(&[archive.read(sizes, *pack, &[*piece]).await?.remove(0)?])
+        let packed = StoredBatch::parse_all(&[store.read(sizes, *pack, &[*piece]).await?.remove(0)?])
             .ok_or("a pack is corrupt")?;
         batches.extend(packed.into_iter().filter(|batch| batch.span.end_offset > saved.start));
-        checked.objects.insert(archive.pack_name(pack));
+        checked.objects.insert(store.pack_name(pack));
     }
     Ok(batches)
 }
@@ -263,7 +267,7 @@ fn compare(
 }
 
 /// Checks that a restore commits all batches of a transaction, or none.
-fn check_transactions(oracle: &Oracle, point: &Point, checked: &CheckedPoint) -> CheckResult<()> {
+fn check_transactions(oracle: &Oracle, point: &RestorePoint, checked: &CheckedPoint) -> CheckResult<()> {
     let mut outcomes = BTreeMap::new();
     let offsets_topic = oracle.committed_image.topic(OFFSETS_TOPIC).map(|topic| topic.id);
     for (id, saved) in &checked.logs {

@@ -28,7 +28,7 @@ impl World {
         let (Some(bucket), Some(tiering)) = (self.bucket.clone(), self.oracle.tiering) else { return };
         // Older restore points still reference damaged chunks that were later replaced.
         bucket.borrow_mut().undo_damage();
-        self.snapshot = None;
+        self.cluster_copy = None;
         let survives = self.random.one_in(4);
         let times: Vec<_> =
             bucket.borrow().points().kept.iter().filter(|id| id.is_complete).map(|id| id.time_ms).collect();
@@ -79,7 +79,10 @@ impl World {
                 Some(checked) => self.oracle.inherit(&old.world.oracle, checked),
                 None => self.oracle.fail(
                     None,
-                    format!("{point:?} is restored, but has not passed its checks: {:?}", old.world.oracle.violation),
+                    format!(
+                        "{point:?} is restored, but has not passed its checks: {:?}",
+                        old.world.oracle.violation
+                    ),
                 ),
             },
             None if was_restoring => {
@@ -106,7 +109,7 @@ impl Oracle {
                 saved.end.min(history.end()),
             );
             self.on_delete_requested(*id, saved.start);
-            self.transactions.forget_deleted(*id, saved.start);
+            self.transactions.drop_deleted(*id, saved.start);
         }
         self.committed_image = own_image;
     }

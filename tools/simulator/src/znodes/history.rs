@@ -19,11 +19,11 @@ fn read_stamp(data: &[u8]) -> Option<(i64, i32)> {
 
 /// A request and its response.
 #[derive(Debug)]
-pub(crate) struct Answer<'a> {
+pub(crate) struct Exchange<'a> {
     pub session: i64,
     pub request: Request<'a>,
     /// The last committed zxid when the request was sent.
-    pub committed_then: i64,
+    pub zxid_at_send: i64,
     pub zxid: i64,
     pub reply: Result<Reply<'a>, ErrorCode>,
 }
@@ -118,7 +118,7 @@ impl ZnodeHistory {
 
     /// Checks that a response matches the model at its zxid, and that a write had the model's effect. Writes
     /// and `sync` must also see everything that was committed before they were sent.
-    pub(crate) fn check_response(&self, exchange: &Answer<'_>) -> Result<(), String> {
+    pub(crate) fn check_response(&self, exchange: &Exchange<'_>) -> Result<(), String> {
         let is_write = matches!(exchange.request, Request::Op(_) | Request::Multi(_) | Request::Close);
         let has_changed = match &exchange.reply {
             Ok(Reply::Multi(results)) => !matches!(results[..], [OpResult::Error(_), ..]),
@@ -126,7 +126,7 @@ impl ZnodeHistory {
         };
         let (after, before_zxid) = (self.state_at(exchange.zxid)?, exchange.zxid - i64::from(has_changed));
         if (is_write || matches!(exchange.request, Request::Sync { .. }))
-            && before_zxid < exchange.committed_then
+            && before_zxid < exchange.zxid_at_send
         {
             return Err(format!("the request ran against a stale tree: {exchange:?}"));
         }
@@ -137,9 +137,9 @@ impl ZnodeHistory {
             return Err(format!("{expected:?} is expected of {exchange:?}"));
         }
         let written_data = exchange.request_data();
-        let has_left_data =
+        let has_partial_write =
             !has_changed && after.nodes.values().any(|node| Some(&node.data[..]) == written_data);
-        if model != *after || has_left_data {
+        if model != *after || has_partial_write {
             return Err(format!("the tree is {after:?} after {exchange:?}"));
         }
         Ok(())
@@ -169,7 +169,7 @@ impl ZnodeHistory {
     }
 }
 
-impl Answer<'_> {
+impl Exchange<'_> {
     /// The data that a `multi` writes, which is unique to the request.
     fn request_data(&self) -> Option<&[u8]> {
         let Request::Multi(ops) = &self.request else { return None };

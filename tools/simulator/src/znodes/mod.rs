@@ -4,4 +4,4 @@
 mod history;
 mod model;
 
-pub(crate) use history::{Answer, ZnodeHistory, stamp};
+pub(crate) use history::{Exchange, ZnodeHistory, stamp};

@@ -52,10 +52,10 @@ impl Model {
                 }
                 ZnodeRecord::Node(path, None) => drop(self.nodes.remove(&*path)),
                 ZnodeRecord::ChildStats(path, None) if !self.nodes.contains_key(&*path) => {}
-                ZnodeRecord::ChildStats(path, family) => {
-                    let (node, family) =
-                        (self.nodes.entry(path.to_string()).or_default(), family.unwrap_or_default());
-                    (node.children_changed, node.creations) = (family.pzxid, family.creations);
+                ZnodeRecord::ChildStats(path, child_stats) => {
+                    let (node, child_stats) =
+                        (self.nodes.entry(path.to_string()).or_default(), child_stats.unwrap_or_default());
+                    (node.children_changed, node.creations) = (child_stats.pzxid, child_stats.creations);
                 }
                 ZnodeRecord::Session(id, Some(_)) => drop(self.sessions.insert(id)),
                 ZnodeRecord::Session(id, None) => drop(self.sessions.remove(&id)),

@@ -7,7 +7,7 @@ use coord::error::CoordError;
 use coord::metadata::decide::{self, Decision};
 use coord::remote::{Command, Report, Step};
 use futures::{StreamExt, TryStreamExt, stream};
-use storage::remote::{Manifest, family_of};
+use storage::remote::{Manifest, clone_family_id};
 use storage::{LeaderEpoch, TopicIdPartition};
 use uuid::Uuid;
 
@@ -37,7 +37,7 @@ pub async fn clone_topic<H: RemoteHost>(
     let checked = submit(&host, move |image, context| {
         let source = image.topic(&source).ok_or(CoordError::UnknownTopicOrPartition)?.clone();
         decide::check_clonable(&source)?;
-        let id = Uuid::from_u64_pair(family_of(source.id), context.new_id().as_u64_pair().1);
+        let id = Uuid::from_u64_pair(clone_family_id(source.id), context.new_id().as_u64_pair().1);
         decide::clone_topic(image, &source, (id, &checked_name), LeaderEpoch(0), context)?;
         Ok(Decision::unchanged((source, id)))
     });
@@ -92,7 +92,7 @@ async fn await_flush<H: RemoteHost>(
 /// Requests uploads up to each partition's high watermark as of the first call with `token`, and reports the
 /// partitions whose chunks have reached that offset.
 pub(super) fn flush(host: &impl RemoteHost, token: u64, topic_id: Uuid) -> Report {
-    let mut report = Report { error: host.remote().failure(host.now_ms()), ..Report::default() };
+    let mut report = Report { error: host.remote().current_error(host.now_ms()), ..Report::default() };
     for log in host.store().tiered_logs().iter().filter(|log| log.id().topic_id == topic_id) {
         let Some((leadership, writer)) =
             established_leadership(host, log).zip(ManifestWriter::for_log(host, log))
@@ -104,7 +104,7 @@ pub(super) fn flush(host: &impl RemoteHost, token: u64, topic_id: Uuid) -> Repor
         let (end, _) = *flushes.entry(token).or_insert((log.offsets().high_watermark, now_ms));
         match log.manifest().is_some_and(|manifest| manifest.end >= end) {
             true => report.logs.push(leadership),
-            false => log.require_tiered(end),
+            false => log.require_upload(end),
         }
     }
     report

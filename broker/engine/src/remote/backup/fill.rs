@@ -11,7 +11,7 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 use coord::coordinator::CoordinatorRecord;
-use coord::metadata::{Backup, Restoring};
+use coord::metadata::{ActiveRestore, Backup};
 use coord::names::{ZNODES_TOPIC, is_internal};
 use coord::remote::{Catalog, Command, Report};
 use coord::znode::ZnodeRecord;
@@ -20,7 +20,9 @@ use protocol::records::{
     BatchBuilder, BatchOptions, CheckedBatch, EndTxnMarker, assign, end_txn_marker, iter_batches,
 };
 use storage::partition::Seed;
-use storage::remote::{Archive, Manifest, PackId, Piece, Point, PointId, RemoteError, SavedLog, SavedLogs};
+use storage::remote::{
+    BackupStore, Manifest, PackId, Piece, RemoteError, RestorePoint, RestorePointId, SavedLog, SavedLogs,
+};
 use storage::{AppendError, Offset, PartitionLog, ReadError, TopicIdPartition};
 
 use super::cuts::is_fully_packed;
@@ -43,13 +45,13 @@ pub(super) async fn fill<H: RemoteHost>(host: Rc<H>, metadata_offset: i64) -> Re
     let Some(Backup { id, owner, restoring: Some(restoring), .. }) = host.image().backup().cloned() else {
         return Ok(Report::default());
     };
-    let (remote, archive) = (host.remote(), Archive { bucket: host.remote().bucket()?, id });
+    let (remote, backup_store) = (host.remote(), BackupStore { bucket: host.remote().bucket()?, id });
     if !host.log_dirs().offline.is_empty() {
         return Err(TieringError::Step("a data directory is offline".to_owned()));
     }
-    let point = archive.point(restoring.point).await?;
+    let point = backup_store.point(restoring.point).await?;
     let SavedLogs { mut logs, lost_packs, sizes } =
-        archive.logs(&point, |id| host.store().partition(id).is_some()).await?;
+        backup_store.logs(&point, |id| host.store().partition(id).is_some()).await?;
     if !lost_packs.is_empty() {
         // Rule out an unmounted or wrong bucket, in which all packs would appear lost.
         probe::check_bucket_identity(&*host).await?;
@@ -58,7 +60,7 @@ pub(super) async fn fill<H: RemoteHost>(host: Rc<H>, metadata_offset: i64) -> Re
     let mut targets = BTreeMap::new();
     for (id, saved) in logs {
         let log = host.store().partition(&id).ok_or(TieringError::Outdated)?;
-        targets.insert(id, Target { host: &host, log, saved, lost: RefCell::default() });
+        targets.insert(id, RestoreTarget { host: &host, log, saved, lost: RefCell::default() });
     }
     let _paused = targets
         .keys()
@@ -67,7 +69,7 @@ pub(super) async fn fill<H: RemoteHost>(host: Rc<H>, metadata_offset: i64) -> Re
         .ok_or(TieringError::Outdated)?;
 
     let (mut pieces, mut total) = (Vec::new(), 0);
-    for (id, Target { log, saved, .. }) in &targets {
+    for (id, RestoreTarget { log, saved, .. }) in &targets {
         total += saved.pieces.iter().map(|(_, piece)| u64::from(piece.bytes)).sum::<u64>();
         pieces.extend(
             saved
@@ -92,7 +94,7 @@ pub(super) async fn fill<H: RemoteHost>(host: Rc<H>, metadata_offset: i64) -> Re
             pieces.iter().map(|piece| piece.bytes as usize).sum(),
         )
         .await;
-        archive.read(&sizes, request[0].0, &pieces).await
+        backup_store.read(&sizes, request[0].0, &pieces).await
     };
     let mut downloads = stream::iter(requests.clone())
         .map(download)
@@ -125,7 +127,7 @@ pub(super) async fn fill<H: RemoteHost>(host: Rc<H>, metadata_offset: i64) -> Re
 /// bucket for its chunks.
 fn compensate_for_lost_packs(
     host: &impl RemoteHost,
-    point: &Point,
+    point: &RestorePoint,
     logs: &mut BTreeMap<TopicIdPartition, SavedLog>,
 ) {
     for log in host.store().partitions().iter().filter_map(|id| host.store().partition(id)) {
@@ -141,7 +143,7 @@ fn compensate_for_lost_packs(
     }
 }
 
-struct Target<'a, H: RemoteHost> {
+struct RestoreTarget<'a, H: RemoteHost> {
     host: &'a Rc<H>,
     log: PartitionLog<H::Disk>,
     saved: SavedLog,
@@ -149,7 +151,7 @@ struct Target<'a, H: RemoteHost> {
     lost: RefCell<Vec<Range<Offset>>>,
 }
 
-impl<H: RemoteHost> Target<'_, H> {
+impl<H: RemoteHost> RestoreTarget<'_, H> {
     fn end(&self) -> Offset {
         self.log.offsets().log_end_offset
     }
@@ -214,7 +216,12 @@ impl<H: RemoteHost> Target<'_, H> {
     }
 
     /// Ends the log's transactions and sessions, and registers its chunks.
-    async fn finish(&self, point: &Point, restoring: &Restoring, owner: u64) -> Result<(), TieringError> {
+    async fn finish(
+        &self,
+        point: &RestorePoint,
+        restoring: &ActiveRestore,
+        owner: u64,
+    ) -> Result<(), TieringError> {
         self.start_at(self.saved.start).await?;
         let mut producers = self.log.producers();
         producers.sort_by_key(|producer| producer.producer_id);
@@ -271,13 +278,13 @@ impl<H: RemoteHost> Target<'_, H> {
 }
 
 /// The record that makes schema ids jump ahead, in the format of `schemas::registry::Record`.
-fn schemas_restored(point: &Point, owner: u64) -> Option<Bytes> {
+fn schemas_restored(point: &RestorePoint, owner: u64) -> Option<Bytes> {
     let key = br#"{"keytype":"RESTORED","subject":null,"magic":0}"#;
-    let value = format!(r#"{{"restores":{}}}"#, PointId::restores_of(owner).max(1));
+    let value = format!(r#"{{"restores":{}}}"#, RestorePointId::restore_count(owner).max(1));
     single_record_batch(point.id.time_ms, key, Some(value.as_bytes()))
 }
 
-fn new_session_secret(restoring: &Restoring) -> Option<Bytes> {
+fn new_session_secret(restoring: &ActiveRestore) -> Option<Bytes> {
     let (key, value) =
         ZnodeRecord::Tree { secret: restoring.session_secret[..].try_into().ok()? }.encode().ok()?;
     single_record_batch(restoring.point.time_ms, &key, value.as_deref())

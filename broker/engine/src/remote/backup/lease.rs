@@ -1,12 +1,12 @@
-//! Renews the cluster's [lease](storage::remote::Archive::leases) while this node is the active controller.
-//! Without a renewal the cluster writes no restore point and deletes nothing.
+//! Renews the cluster's [lease](storage::remote::BackupStore::leases) while this node is the active
+//! controller. Without a renewal the cluster writes no restore point and deletes nothing.
 
 use std::rc::Rc;
 
 use coord::metadata::decide::Decision;
 use coord::metadata::{Backup, MetadataRecord};
 use coord::planted::PlantedBug;
-use storage::remote::{Points, RemoteError};
+use storage::remote::{RemoteError, RestorePoints};
 
 use super::takeover;
 use crate::controller::commands::submit;
@@ -46,7 +46,7 @@ pub(super) fn is_held(host: &impl RemoteHost, backup: &Backup) -> bool {
 pub(in crate::remote) async fn run<H: RemoteHost>(host: Rc<H>) {
     let (remote, settings) = (host.remote(), &host.remote().settings);
     // If this node was started from copied disks, let the original cluster renew first.
-    let yields_until_ms = host.now_ms() + 2 * settings.lease_interval_ms() + MARGIN_TICKS * settings.tick_ms;
+    let defer_until_ms = host.now_ms() + 2 * settings.lease_interval_ms() + MARGIN_TICKS * settings.tick_ms;
     let (mut due_ms, mut failures) = (host.now_ms(), 0);
     while !host.is_closing() {
         host.sleep(settings.ticks(1)).await;
@@ -58,7 +58,7 @@ pub(in crate::remote) async fn run<H: RemoteHost>(host: Rc<H>) {
             continue;
         }
         let start_ms = host.now_ms();
-        match Box::pin(renew(&host, &backup, start_ms < yields_until_ms)).await {
+        match Box::pin(renew(&host, &backup, start_ms < defer_until_ms)).await {
             Ok(true) => {
                 remote.backup.held_lease.set(Some((term, backup.owner)));
                 (due_ms, failures) = (start_ms + (settings.lease_interval_ms() - settings.tick_ms / 2), 0);
@@ -84,9 +84,9 @@ pub(in crate::remote) async fn run<H: RemoteHost>(host: Rc<H>) {
 pub(super) async fn check<H: RemoteHost>(
     host: &Rc<H>,
     backup: &Backup,
-) -> Result<(Vec<u64>, Points), TieringError> {
-    let archive = host.remote().archive(backup.id)?;
-    let points = archive.points().await?;
+) -> Result<(Vec<u64>, RestorePoints), TieringError> {
+    let backup_store = host.remote().backup_store(backup.id)?;
+    let points = backup_store.points().await?;
     let leases = probe::check_current(host).await?;
     // Release 0.3.0 has no leases.
     if let Some(newest) = points.for_owner(backup.owner).kept.last().copied()
@@ -101,7 +101,7 @@ pub(super) async fn check<H: RemoteHost>(
         let confirm =
             move |image: &_| Decision { records: vec![MetadataRecord::NoOp], reply: is_ahead(image) };
         if is_ahead(&host.image()) && submit(host, move |image, _| Ok(confirm(image))).await? {
-            return Err(RemoteError::Outdated(archive.point_name(&newest)).into());
+            return Err(RemoteError::Outdated(backup_store.point_name(&newest)).into());
         }
     }
     Ok((leases, points))
@@ -109,18 +109,22 @@ pub(super) async fn check<H: RemoteHost>(
 
 /// Renews the lease. Returns `false` without renewing if `should_defer` is set and another copy of the
 /// cluster may hold the lease.
-async fn renew<H: RemoteHost>(host: &Rc<H>, backup: &Backup, yields: bool) -> Result<bool, TieringError> {
-    let (archive, is_renewal) = (host.remote().archive(backup.id)?, is_held(&**host, backup));
+async fn renew<H: RemoteHost>(
+    host: &Rc<H>,
+    backup: &Backup,
+    should_defer: bool,
+) -> Result<bool, TieringError> {
+    let (backup_store, is_renewal) = (host.remote().backup_store(backup.id)?, is_held(&**host, backup));
     let (leases, points) = check(host, backup).await?;
     let was_used = !leases.is_empty() || !points.for_owner(backup.owner).kept.is_empty();
-    if yields
+    if should_defer
         && was_used
         && host.remote().backup.held_lease.get().is_none_or(|(_, owner)| owner != backup.owner)
     {
         return Ok(false);
     }
-    if !is_renewal && archive.cluster(backup.owner).await?.is_none() {
-        takeover::write_cluster_info(&**host, archive, backup.owner, false).await?;
+    if !is_renewal && backup_store.cluster_info(backup.owner).await?.is_none() {
+        takeover::write_cluster_info(&**host, backup_store, backup.owner, false).await?;
     }
     // Retry an unpublished epoch instead of raising it. Otherwise a copy of the cluster could overtake the
     // original undetected.
@@ -138,10 +142,10 @@ async fn renew<H: RemoteHost>(host: &Rc<H>, backup: &Backup, yields: bool) -> Re
     if !is_committed.await? {
         return Err(TieringError::Outdated);
     }
-    archive.put_lease(backup.owner, epoch).await?;
+    backup_store.put_lease(backup.owner, epoch).await?;
     // Keep the previous lease, because a listing may miss both an object that is added and one that is
     // deleted concurrently.
-    let obsolete = leases.iter().rev().skip(1).map(|old| archive.lease_name(backup.owner, *old));
+    let obsolete = leases.iter().rev().skip(1).map(|old| backup_store.lease_name(backup.owner, *old));
     collector::delete_uncounted(&**host, obsolete.collect()).await?;
     Ok(true)
 }

@@ -82,7 +82,7 @@ impl From<TieringError> for BackupError {
 /// One shard's backup and restore state.
 pub(super) struct State<D: Disk> {
     round: RefCell<Option<cuts::Round<D>>>,
-    chain: RefCell<packer::Chain<D>>,
+    chain: RefCell<packer::PackChain<D>>,
     /// The latest job that uploads a pack or restores logs.
     job: RefCell<Option<steps::Job>>,
     /// The written and total bytes of the log restore in progress.

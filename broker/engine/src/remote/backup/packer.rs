@@ -8,7 +8,7 @@ use bytes::Bytes;
 use coord::remote::{Catalog, Leadership, PackRequest, Report};
 use storage::disk::Disk;
 use storage::remote::codec::Document;
-use storage::remote::{Archive, Manifest, PackEntry, PackId, PackIndex, Piece};
+use storage::remote::{BackupStore, Manifest, PackEntry, PackId, PackIndex, Piece};
 use storage::{Offset, PartitionLog, TopicIdPartition};
 
 use super::cuts::{self, CutLog, is_fully_packed, leadership_of};
@@ -25,7 +25,7 @@ const BACKLOG_CHUNKS: usize = 4;
 const UPLOAD_TIMEOUT_TICKS: i64 = 20;
 
 /// The shard's live packs, and the packed state of each log.
-pub(super) struct Chain<D: Disk> {
+pub(super) struct PackChain<D: Disk> {
     /// The number of the latest round.
     round: u64,
     /// Keyed by round.
@@ -33,9 +33,9 @@ pub(super) struct Chain<D: Disk> {
     logs: BTreeMap<TopicIdPartition, (PartitionLog<D>, PackedState)>,
 }
 
-impl<D: Disk> Default for Chain<D> {
+impl<D: Disk> Default for PackChain<D> {
     fn default() -> Self {
-        Chain { round: 0, packs: BTreeMap::new(), logs: BTreeMap::new() }
+        PackChain { round: 0, packs: BTreeMap::new(), logs: BTreeMap::new() }
     }
 }
 
@@ -52,37 +52,37 @@ struct PackedState {
 pub(super) async fn pack<H: RemoteHost>(
     host: Rc<H>,
     token: u64,
-    order: PackRequest,
+    request: PackRequest,
 ) -> Result<Report, TieringError> {
     let logs = cuts::end(&*host, token).ok_or(TieringError::Outdated)?.logs;
     // Catch up first, so that leadership is checked against metadata at least as new as the restore point's.
-    wait_for_metadata(&*host, order.metadata_offset).await?;
+    wait_for_metadata(&*host, request.metadata_offset).await?;
     await_chunks(&*host, &logs).await;
     let chain = &host.remote().backup.chain;
     let starts_over =
-        order.starts_over || chain.borrow().packs.values().any(|pack| pack.owner != order.owner);
+        request.starts_over || chain.borrow().packs.values().any(|pack| pack.owner != request.owner);
     chain.borrow_mut().logs.retain(|id, (log, saved)| {
         !starts_over
             && leadership_of(log) == Some(saved.leadership)
             && host.store().partition(id).is_some_and(|current| current.is_same(log))
     });
     let mut id = PackId {
-        owner: order.owner,
-        sequence: order.sequence,
+        owner: request.owner,
+        sequence: request.sequence,
         nonce: host.random_bits(),
         index_position: 0,
         index_bytes: 0,
     };
-    let name = Archive { bucket: host.remote().bucket()?, id: order.backup }.pack_name(&id);
+    let name = BackupStore { bucket: host.remote().bucket()?, id: request.backup }.pack_name(&id);
     let expected_bytes = logs.iter().map(|cut| base_bytes(&*host, cut)).sum();
     let mut output = ObjectWriter::with_expected_size(&*host, name, expected_bytes);
     let (round, mut report) = (chain.borrow().round + 1, Report::default());
     let (mut entries, mut changed) = (Vec::new(), Vec::new());
     for cut in logs {
         let last = chain.borrow().logs.get(&cut.log.id()).map(|(_, saved)| *saved);
-        let last = last.filter(|last| round - last.rounds.0 < host.remote().settings.base_rounds);
+        let last = last.filter(|last| round - last.rounds.0 < host.remote().settings.repack_interval_points);
         let is_behind = is_backlogged(&*host, &cut.log);
-        let saved = save(&*host, &mut output, &cut, last, round, is_behind).await.and_then(|new| {
+        let saved = pack_log(&*host, &mut output, &cut, last, round, is_behind).await.and_then(|new| {
             if let Some((entry, saved)) = new {
                 entries.push(entry);
                 changed.push((cut.log.id(), (cut.log.clone(), saved)));
@@ -163,7 +163,7 @@ async fn await_chunks<H: RemoteHost>(host: &H, logs: &[CutLog<H::Disk>]) {
 }
 
 /// Writes the changes of a log since its `last` entry.
-async fn save<H: RemoteHost>(
+async fn pack_log<H: RemoteHost>(
     host: &H,
     output: &mut ObjectWriter<'_, H>,
     CutLog { log, leadership, cut }: &CutLog<H::Disk>,
@@ -204,7 +204,7 @@ async fn save<H: RemoteHost>(
         first < last.end && !is_rewritten(last.end) && last.version.is_none_or(|(.., end)| end <= first)
     });
     let start = last.map_or(first, |last| last.end);
-    let pieces = copy(host, output, log, start, end).await?;
+    let pieces = write_pieces(host, output, log, start, end).await?;
     check()?;
     if is_rewritten(last.map_or(end, |last| last.end)) {
         return Err(TieringError::Outdated);
@@ -219,7 +219,7 @@ async fn save<H: RemoteHost>(
     Ok(Some((PackEntry { id: log.id(), is_base: last.is_none(), manifest, start, end, pieces }, saved)))
 }
 
-async fn copy<H: RemoteHost>(
+async fn write_pieces<H: RemoteHost>(
     host: &H,
     output: &mut ObjectWriter<'_, H>,
     log: &PartitionLog<H::Disk>,

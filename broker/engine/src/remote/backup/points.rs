@@ -4,7 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use coord::metadata::{MetadataImage, decode_entry};
 use storage::remote::codec::FormatError;
-use storage::remote::{Archive, ClusterInfo, Point, PointId, Points, RemoteError, backups};
+use storage::remote::{
+    BackupStore, ClusterInfo, RemoteError, RestorePoint, RestorePointId, RestorePoints, backups,
+};
 
 use super::BackupError;
 use crate::remote::RemoteHost;
@@ -27,7 +29,7 @@ pub struct Selector {
 pub struct ChosenPoint {
     /// The backup id.
     pub backup: u64,
-    pub id: PointId,
+    pub id: RestorePointId,
     /// The cluster that wrote the restore point. Empty if it has only ever run release 0.3.0.
     pub cluster: ClusterInfo,
 }
@@ -44,17 +46,24 @@ impl ChosenPoint {
     }
 }
 
-pub(super) async fn describe(archive: Archive<'_>, id: PointId) -> Result<ChosenPoint, RemoteError> {
-    Ok(ChosenPoint { backup: archive.id, id, cluster: archive.cluster(id.owner).await?.unwrap_or_default() })
+pub(super) async fn describe(
+    backup_store: BackupStore<'_>,
+    id: RestorePointId,
+) -> Result<ChosenPoint, RemoteError> {
+    Ok(ChosenPoint {
+        backup: backup_store.id,
+        id,
+        cluster: backup_store.cluster_info(id.owner).await?.unwrap_or_default(),
+    })
 }
 
 /// The points that can be restored, by backup and owner, oldest first.
 pub async fn list_points(host: &impl RemoteHost) -> Result<Vec<ListedPoint>, BackupError> {
     let (own_ids, mut listed) = (host.image().backup().map(|backup| (backup.id, backup.owner)), Vec::new());
     for id in backups(host.remote().bucket()?).await?.into_keys() {
-        let archive = host.remote().archive(id)?;
-        for owner_points in archive.points().await?.kept.chunk_by(|a, b| a.owner == b.owner) {
-            let first = describe(archive, owner_points[0]).await?;
+        let backup_store = host.remote().backup_store(id)?;
+        for owner_points in backup_store.points().await?.kept.chunk_by(|a, b| a.owner == b.owner) {
+            let first = describe(backup_store, owner_points[0]).await?;
             let is_own = own_ids == Some((id, first.id.owner));
             listed.extend(owner_points.iter().map(|id| (ChosenPoint { id: *id, ..first.clone() }, is_own)));
         }
@@ -63,21 +72,25 @@ pub async fn list_points(host: &impl RemoteHost) -> Result<Vec<ListedPoint>, Bac
 }
 
 /// Loads a point and its metadata image.
-pub(super) async fn load(archive: Archive<'_>, id: PointId) -> Result<(Point, MetadataImage), RemoteError> {
-    let (point, mut image) = (archive.point(id).await?, MetadataImage::new());
-    let replayed =
-        decode_entry(&archive.metadata(&point)?).ok().and_then(|records| image.replay_all(&records).ok());
+pub(super) async fn load(
+    backup_store: BackupStore<'_>,
+    id: RestorePointId,
+) -> Result<(RestorePoint, MetadataImage), RemoteError> {
+    let (point, mut image) = (backup_store.point(id).await?, MetadataImage::new());
+    let replayed = decode_entry(&backup_store.metadata(&point)?)
+        .ok()
+        .and_then(|records| image.replay_all(&records).ok());
     replayed
         .map(|()| (point, image))
-        .ok_or_else(|| RemoteError::Corrupt(archive.point_name(&id), FormatError::Content))
+        .ok_or_else(|| RemoteError::Corrupt(backup_store.point_name(&id), FormatError::Content))
 }
 
 /// Like `load`, but adds advice to the error if the point itself is damaged.
 pub(super) async fn load_chosen(
-    archive: Archive<'_>,
-    id: PointId,
-) -> Result<(Point, MetadataImage), BackupError> {
-    load(archive, id).await.map_err(|error| match error.is_damage() {
+    backup_store: BackupStore<'_>,
+    id: RestorePointId,
+) -> Result<(RestorePoint, MetadataImage), BackupError> {
+    load(backup_store, id).await.map_err(|error| match error.is_damage() {
         true => {
             BackupError::invalid(format!("{error}. Choose an earlier point with --at {}.", id.time_ms - 1))
         }
@@ -87,14 +100,14 @@ pub(super) async fn load_chosen(
 
 /// The owners among `points` whose name or hexadecimal id is `cluster`.
 pub(super) async fn owners_named(
-    archive: Archive<'_>,
-    points: &Points,
+    backup_store: BackupStore<'_>,
+    points: &RestorePoints,
     cluster: &str,
 ) -> Result<BTreeSet<u64>, RemoteError> {
     let mut named = BTreeSet::new();
     for owner in points.kept.iter().map(|id| id.owner).collect::<BTreeSet<_>>() {
         if u64::from_str_radix(cluster, 16) == Ok(owner)
-            || archive.cluster(owner).await?.is_some_and(|info| info.name == cluster)
+            || backup_store.cluster_info(owner).await?.is_some_and(|info| info.name == cluster)
         {
             named.insert(owner);
         }
@@ -110,17 +123,17 @@ pub(super) async fn choose(host: &impl RemoteHost, selector: &Selector) -> Resul
         .into_keys()
         .filter(|id| selector.backup.is_none_or(|requested| requested == *id))
     {
-        let archive = host.remote().archive(id)?;
-        let mut points = archive.points().await?;
+        let backup_store = host.remote().backup_store(id)?;
+        let mut points = backup_store.points().await?;
         if let Some(cluster) = &selector.cluster {
-            let owners = owners_named(archive, &points, cluster).await?;
+            let owners = owners_named(backup_store, &points, cluster).await?;
             points.kept.retain(|point| owners.contains(&point.owner));
         }
         found.extend((!points.kept.is_empty()).then_some((id, points)));
     }
     let advice = "See 'brokerctl cluster restore-points'";
-    let (archive, points) = match (found.pop_first(), selector.backup, &selector.cluster) {
-        (Some((id, points)), ..) if found.is_empty() => (host.remote().archive(id)?, points),
+    let (backup_store, points) = match (found.pop_first(), selector.backup, &selector.cluster) {
+        (Some((id, points)), ..) if found.is_empty() => (host.remote().backup_store(id)?, points),
         (Some(_), ..) => {
             return Err(BackupError::invalid(format!(
                 "The bucket has backups of several clusters. {advice}, and choose one with --backup or --cluster."
@@ -142,16 +155,16 @@ pub(super) async fn choose(host: &impl RemoteHost, selector: &Selector) -> Resul
             "The backup has no complete restore point at or before that time. {advice}."
         ))
     })?;
-    let chosen = describe(archive, id).await?;
+    let chosen = describe(backup_store, id).await?;
     let since_ms = if chosen.cluster.name.is_empty() { i64::MAX } else { chosen.cluster.since_ms };
     let Some(competing) =
-        points.rival_of(id.owner, since_ms).and_then(|owner| points.for_owner(owner).kept.pop())
+        points.conflicting_owner(id.owner, since_ms).and_then(|owner| points.for_owner(owner).kept.pop())
     else {
         return Ok(chosen);
     };
     Err(BackupError::invalid(format!(
         "Cluster {} went on writing restore points after cluster {} had taken over, as after a drill on a copy of the bucket. {advice}, and choose one with --cluster.",
-        describe(archive, competing).await?.cluster_text(),
+        describe(backup_store, competing).await?.cluster_text(),
         chosen.cluster_text()
     )))
 }

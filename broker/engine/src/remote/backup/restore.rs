@@ -8,7 +8,7 @@ use coord::metadata::decide::{Decision, begin_restore, check_restorable, restore
 use coord::metadata::{Backup, MetadataImage, MetadataRecord};
 use coord::remote::{Command, Report, Step};
 use futures::{StreamExt, TryStreamExt, stream};
-use storage::remote::Point;
+use storage::remote::RestorePoint;
 
 use super::points::{self, ChosenPoint, Selector};
 use super::steps::broadcast_step;
@@ -57,12 +57,12 @@ pub struct RestorePlan {
     pub has_all_chunks: bool,
 }
 
-fn plan(chosen: ChosenPoint, point: &Point, image: &MetadataImage) -> RestorePlan {
+fn plan(chosen: ChosenPoint, point: &RestorePoint, image: &MetadataImage) -> RestorePlan {
     let topics = || image.topics().filter(|topic| !topic.is_internal());
     let partial_topics: BTreeSet<_> =
         point.missed.iter().filter_map(|id| Some(image.topic_by_id(id.topic_id)?.name.to_string())).collect();
     let uncovered_topics =
-        topics().filter(|topic| !topic.is_uploaded()).map(|topic| topic.name.to_string()).collect();
+        topics().filter(|topic| !topic.is_upload_enabled()).map(|topic| topic.name.to_string()).collect();
     RestorePlan {
         point: chosen,
         topic_count: topics().count(),
@@ -113,25 +113,25 @@ pub async fn restore<H: RemoteHost>(
         Ok(Decision::unchanged(image.backup().cloned()))
     });
     if let Some(Backup { id, restoring: Some(restoring), .. }) = current.await? {
-        let archive = remote.archive(id)?;
-        let chosen = points::describe(archive, restoring.point).await?;
-        let is_other = |cluster: &String| {
+        let backup_store = remote.backup_store(id)?;
+        let chosen = points::describe(backup_store, restoring.point).await?;
+        let is_other_cluster = |cluster: &String| {
             *cluster != chosen.cluster.name && u64::from_str_radix(cluster, 16) != Ok(chosen.id.owner)
         };
         if selector.backup.is_some_and(|wanted| wanted != id)
-            || selector.cluster.as_ref().is_some_and(is_other)
+            || selector.cluster.as_ref().is_some_and(is_other_cluster)
             || selector.time_ms < chosen.id.time_ms
         {
             return Err(BackupError::invalid("The cluster is already being restored from another point."));
         }
-        let (point, image) = points::load(archive, restoring.point).await?;
+        let (point, image) = points::load(backup_store, restoring.point).await?;
         return Ok(plan(chosen, &point, &image));
     }
     let chosen = points::choose(&*host, &selector).await?;
-    let (archive, id) = (remote.archive(chosen.backup)?, chosen.id);
-    let (point, image) = points::load_chosen(archive, id).await?;
+    let (backup_store, id) = (remote.backup_store(chosen.backup)?, chosen.id);
+    let (point, image) = points::load_chosen(backup_store, id).await?;
     if validate_only {
-        let findings = verify::collect_findings(&*host, archive, (&point, &image), Depth::Listing);
+        let findings = verify::collect_findings(&*host, backup_store, (&point, &image), Depth::Listing);
         let findings = host.timeout(2 * INDEX_CHECK_TIMEOUT, findings).await.transpose()?;
         if let Some(first) = findings.iter().flatten().next() {
             let text =
@@ -140,9 +140,11 @@ pub async fn restore<H: RemoteHost>(
         }
         return Ok(RestorePlan { has_all_chunks: findings.is_some(), ..plan(chosen, &point, &image) });
     }
-    let sizes = archive.pack_sizes().await?;
-    let pack_error = point.packs.iter().find_map(|pack| archive.check_pack(&sizes, pack, pack.bytes()).err());
-    let indexes = host.timeout(INDEX_CHECK_TIMEOUT, archive.logs(&point, |_| false)).await.transpose()?;
+    let sizes = backup_store.pack_sizes().await?;
+    let pack_error =
+        point.packs.iter().find_map(|pack| backup_store.check_pack(&sizes, pack, pack.bytes()).err());
+    let indexes =
+        host.timeout(INDEX_CHECK_TIMEOUT, backup_store.logs(&point, |_| false)).await.transpose()?;
     if let Some(cause) = pack_error
         .or(indexes.and_then(|mut saved| saved.lost_packs.pop()))
         .filter(|_| !selector.allows_partial)
@@ -153,7 +155,7 @@ pub async fn restore<H: RemoteHost>(
         return Err(BackupError(protocol::ErrorCode::KAFKA_STORAGE_ERROR, text));
     }
     // This cluster's garbage collectors may already have marked the point's objects for deletion.
-    if host.image().backup().is_some_and(|own| own.id == archive.id) {
+    if host.image().backup().is_some_and(|own| own.id == backup_store.id) {
         return Err(BackupError::invalid(
             "A cluster cannot restore its own backup. Start the nodes with empty data directories.",
         ));
@@ -166,8 +168,8 @@ pub async fn restore<H: RemoteHost>(
     }
     if !options.is_forced {
         let newest =
-            archive.points().await?.kept.into_iter().max_by_key(|newest| newest.time_ms).unwrap_or(id);
-        takeover::check_stopped(&*host, &points::describe(archive, newest).await?, point.interval_ms)?;
+            backup_store.points().await?.kept.into_iter().max_by_key(|newest| newest.time_ms).unwrap_or(id);
+        takeover::check_stopped(&*host, &points::describe(backup_store, newest).await?, point.interval_ms)?;
     }
     // A failed attempt may still write its ownership claim, whose owner number must not exceed a later
     // attempt's.
@@ -179,15 +181,15 @@ pub async fn restore<H: RemoteHost>(
     };
     // Read the highest claim before confirming leadership, so that a former controller cannot derive its
     // owner number from its successor's claim.
-    let lowest = archive.next_owner(id.owner).await?;
+    let lowest = backup_store.next_owner(id.owner).await?;
     let owner = lowest.saturating_add(submit(&host, move |image, _| confirm(image)).await?.into());
-    takeover::write_cluster_info(&*host, archive, owner, true).await?;
-    archive.claim(owner).await?;
-    if !archive.points().await?.kept.contains(&id) {
+    takeover::write_cluster_info(&*host, backup_store, owner, true).await?;
+    backup_store.claim(owner).await?;
+    if !backup_store.points().await?.kept.contains(&id) {
         return Err(BackupError::invalid("The restore point has just expired. Choose a later one."));
     }
     check_no_znodes(&host).await?;
-    let (backup, next_producer_id) = (archive.id, image.next_producer_id());
+    let (backup, next_producer_id) = (backup_store.id, image.next_producer_id());
     let requester = options.requester.clone();
     submit(&host, move |image, context| {
         begin_restore(image, (backup, owner), id, next_producer_id, requester.as_deref(), context)
@@ -203,7 +205,7 @@ pub async fn restore<H: RemoteHost>(
             "the user who runs the restore keeps a credential that is not in the restore point"
         );
     }
-    broker_log::info!(point = archive.point_name(&id), "restoring the cluster");
+    broker_log::info!(point = backup_store.point_name(&id), "restoring the cluster");
     Ok(plan(chosen, &point, &image))
 }
 
@@ -221,26 +223,26 @@ pub fn progress(host: &impl RemoteHost) -> Result<Report, BackupError> {
 
 /// Drives the restore until it completes or fails.
 pub(super) async fn drive<H: RemoteHost>(host: &Rc<H>) {
-    if let Err(error) = Box::pin(complete(host)).await {
+    if let Err(error) = Box::pin(run_to_completion(host)).await {
         broker_log::warn!(%error, "the restore has failed; retrying");
         host.remote().backup.progress.borrow_mut().error = Some(error.to_string());
     }
 }
 
-async fn complete<H: RemoteHost>(host: &Rc<H>) -> Result<(), TieringError> {
+async fn run_to_completion<H: RemoteHost>(host: &Rc<H>) -> Result<(), TieringError> {
     let Some(Backup { id, owner, lease_epoch, restoring: Some(restoring) }) = host.image().backup().cloned()
     else {
         return Ok(());
     };
-    let (point, saved) = points::load(host.remote().archive(id)?, restoring.point).await?;
+    let (point, saved) = points::load(host.remote().backup_store(id)?, restoring.point).await?;
     let (mut entry, mut items) = (Vec::new(), 0);
-    let pinned = differing_defaults(host, &point, &saved).await?;
+    let pinned_defaults = differing_defaults(host, &point, &saved).await?;
     for mut record in saved.snapshot() {
         if let MetadataRecord::Topic { name, configs, .. } = &mut record
             && !coord::names::is_internal(name)
         {
             // Later entries win, so the topic's own configs override these defaults.
-            configs.splice(..0, pinned.iter().cloned());
+            configs.splice(..0, pinned_defaults.iter().cloned());
         }
         items += match &record {
             MetadataRecord::Topic { partitions, .. } => partitions.len(),
@@ -283,7 +285,7 @@ async fn complete<H: RemoteHost>(host: &Rc<H>) -> Result<(), TieringError> {
 /// configs, because the brokers would otherwise delete different records.
 async fn differing_defaults<H: RemoteHost>(
     host: &Rc<H>,
-    point: &Point,
+    point: &RestorePoint,
     saved: &MetadataImage,
 ) -> Result<Vec<(String, String)>, TieringError> {
     if saved.topics().all(|topic| host.image().topic(&topic.name).is_some()) {

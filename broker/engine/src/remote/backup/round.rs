@@ -17,14 +17,14 @@ use coord::planted::PlantedBug;
 use coord::remote::{Leadership, PackRequest, Report, Step};
 use coord::types::BrokerId;
 use storage::TopicIdPartition;
-use storage::remote::{Archive, PackId, Point, PointId, Points};
+use storage::remote::{BackupStore, PackId, RestorePoint, RestorePointId, RestorePoints};
 
 use super::cuts::is_fully_packed;
 use super::lease::{self, term};
 use super::steps::{active_brokers, broadcast_step, send_step};
 use super::takeover;
 use crate::controller::commands::submit;
-use crate::remote::state::{TieringError, proven_now_ms};
+use crate::remote::state::{TieringError, validated_now_ms};
 use crate::remote::{RemoteHost, collector, probe, quarantine};
 
 const LOGGER: &str = "broker::remote";
@@ -44,7 +44,7 @@ pub(super) async fn run<H: RemoteHost>(
     attempt: u32,
 ) -> Result<(), TieringError> {
     let (remote, owner, first_term) = (host.remote(), backup.owner, term(&**host));
-    let archive = remote.archive(backup.id)?;
+    let backup_store = remote.backup_store(backup.id)?;
     let (_, points) = lease::check(host, backup).await?;
     let (token, brokers) = (host.random_bits(), active_brokers(&**host));
     // `Prepare` also opens the links to the brokers, which would take too long during the pause.
@@ -60,10 +60,9 @@ pub(super) async fn run<H: RemoteHost>(
         .map(|(node, _)| node)
         .collect();
     let has_same_key = |report: &Report| {
-        report
-            .key_sample
-            .as_ref()
-            .map_or(archive.bucket.encrypt(b"").is_none(), |sample| archive.bucket.decrypt(sample).is_some())
+        report.key_sample.as_ref().map_or(backup_store.bucket.encrypt(b"").is_none(), |sample| {
+            backup_store.bucket.decrypt(sample).is_some()
+        })
     };
     if !prepared.iter().filter(|report| report.error.is_none()).all(has_same_key) {
         return Err(TieringError::Step("the nodes have different keys in restore_point_key_file".to_owned()));
@@ -72,7 +71,8 @@ pub(super) async fn run<H: RemoteHost>(
     // point, that point is preferable to a partial one.
     let has_fallback = points.at(i64::MAX, false).is_none_or(|id| id.owner == owner);
     let allows_partial = attempt >= ATTEMPTS_BEFORE_PARTIAL && has_fallback;
-    let (mut cuts, paused) = cut(host, &nodes, token, PAUSE_MS << attempt.min(ATTEMPTS_BEFORE_PARTIAL)).await;
+    let (mut cuts, paused) =
+        cut_logs(host, &nodes, token, PAUSE_MS << attempt.min(ATTEMPTS_BEFORE_PARTIAL)).await;
     let time_ms = host.wall_clock_ms().0;
     cuts = prepared.into_iter().fold(Report::default(), Report::merge).merge(cuts).merge(paused.clone());
     let image = commit_barrier(host).await?;
@@ -87,11 +87,17 @@ pub(super) async fn run<H: RemoteHost>(
     let lease_epoch =
         image.backup().filter(|known| known.owner == owner).ok_or(TieringError::Outdated)?.lease_epoch;
     let (sequence, number) = (lease_epoch.saturating_add(metadata_offset as u64), points.next_number(owner));
-    let starts_over = number == 1 || !remote.backup.damaged_packs.borrow().is_empty();
-    let order = Step::Pack(PackRequest { backup: backup.id, owner, sequence, metadata_offset, starts_over });
+    let repacks_all = number == 1 || !remote.backup.damaged_packs.borrow().is_empty();
+    let pack_step = Step::Pack(PackRequest {
+        backup: backup.id,
+        owner,
+        sequence,
+        metadata_offset,
+        starts_over: repacks_all,
+    });
     let mut packed = Report::busy();
     while packed.is_busy {
-        packed = broadcast_step(host, &nodes, token, order.clone()).await;
+        packed = broadcast_step(host, &nodes, token, pack_step.clone()).await;
     }
     // A cut whose report timed out may have been made out of order.
     let in_order: BTreeSet<_> = cuts.logs.into_iter().collect();
@@ -99,26 +105,26 @@ pub(super) async fn run<H: RemoteHost>(
     let saved = Report { error: cuts.error, ..paused }.merge(packed);
     let missed = check_complete(&image, &saved, allows_partial)?;
 
-    check_packs(&**host, archive, &saved.packs).await?;
+    check_packs(&**host, backup_store, &saved.packs).await?;
 
-    let uncut = find_uncut(&image, &saved);
+    let unknown_end_partitions = find_unknown_end_partitions(&image, &saved);
     let oldest_kept = points.oldest_needed(owner, expired_before_ms(&**host));
-    let id = PointId { owner, sequence, number, oldest_kept, time_ms, is_complete: missed.is_empty() };
+    let id = RestorePointId { owner, sequence, number, oldest_kept, time_ms, is_complete: missed.is_empty() };
     let snapshot = Bytes::from(host.offload(move || encode_entry(&image.snapshot())).await);
-    let encrypted = archive.bucket.encrypt(&snapshot);
-    let point = Point {
+    let encrypted = backup_store.bucket.encrypt(&snapshot);
+    let point = RestorePoint {
         id,
         packs: saved.packs,
         committing: saved.committing,
         missed,
-        uncut,
+        unknown_end_partitions,
         discarded: saved.discarded,
         topic_defaults: cuts.topic_defaults,
         interval_ms: remote.settings.point_interval_ms,
         is_encrypted: encrypted.is_some(),
         metadata: encrypted.unwrap_or(snapshot),
     };
-    archive.put_point(&point).await?;
+    backup_store.put_point(&point).await?;
     if !id.is_complete {
         broker_log::warn!(
             missed_partitions = point.missed.len(),
@@ -146,14 +152,14 @@ pub(super) async fn run<H: RemoteHost>(
 /// Fails if the point would reference a damaged pack. The next round then repacks all logs.
 async fn check_packs(
     host: &impl RemoteHost,
-    archive: Archive<'_>,
+    backup_store: BackupStore<'_>,
     packs: &[PackId],
 ) -> Result<(), TieringError> {
-    let (sizes, mut result) = (archive.pack_sizes().await?, Ok(()));
+    let (sizes, mut result) = (backup_store.pack_sizes().await?, Ok(()));
     let mut damaged = host.remote().backup.damaged_packs.borrow_mut();
     damaged.retain(|known| packs.contains(known));
     for pack in packs {
-        if let Err(error) = archive.check_pack(&sizes, pack, pack.bytes()) {
+        if let Err(error) = backup_store.check_pack(&sizes, pack, pack.bytes()) {
             damaged.insert(*pack);
             result = Err(error);
         }
@@ -166,7 +172,12 @@ async fn check_packs(
 
 /// Cuts all logs during a pause. Returns the report of the cuts and the report of the coordinators that
 /// stayed paused throughout.
-async fn cut<H: RemoteHost>(host: &Rc<H>, nodes: &[BrokerId], token: u64, pause_ms: u32) -> (Report, Report) {
+async fn cut_logs<H: RemoteHost>(
+    host: &Rc<H>,
+    nodes: &[BrokerId],
+    token: u64,
+    pause_ms: u32,
+) -> (Report, Report) {
     let pausing = broadcast_step(host, nodes, token, Step::Pause(pause_ms)).await;
     let mut steps = [Step::CutInternal, Step::CutData];
     if host.replicas().planted().has(PlantedBug::DataCutBeforeOffsets) {
@@ -228,23 +239,24 @@ fn check_complete(
     Ok(missed)
 }
 
-/// Returns the untiered user partitions whose current leaders reported no end offset. See [`Point::uncut`].
-fn find_uncut(image: &MetadataImage, report: &Report) -> Vec<TopicIdPartition> {
-    let (reported, mut uncut) = (report.logs.iter().collect::<BTreeSet<_>>(), Vec::new());
+/// Returns the untiered user partitions whose current leaders reported no end offset. See
+/// [`RestorePoint::unknown_end_partitions`].
+fn find_unknown_end_partitions(image: &MetadataImage, report: &Report) -> Vec<TopicIdPartition> {
+    let (reported, mut unknown_end_partitions) = (report.logs.iter().collect::<BTreeSet<_>>(), Vec::new());
     for topic in image.topics().filter(|topic| !topic.is_internal() && !topic.is_tiered()) {
         for (partition, state) in topic.indexed_partitions() {
             let id = TopicIdPartition::new(topic.id, partition);
-            uncut.extend(
+            unknown_end_partitions.extend(
                 (!reported.contains(&Leadership { id, epoch: state.leader_epoch, is_tiered: false }))
                     .then_some(id),
             );
         }
     }
-    uncut
+    unknown_end_partitions
 }
 
 fn expired_before_ms(host: &impl RemoteHost) -> i64 {
-    proven_now_ms(host).saturating_sub(host.remote().settings.point_retention_ms)
+    validated_now_ms(host).saturating_sub(host.remote().settings.point_retention_ms)
 }
 
 /// Deletes expired points and their packs. `points` must have been listed before the cluster's latest
@@ -252,20 +264,20 @@ fn expired_before_ms(host: &impl RemoteHost) -> i64 {
 async fn delete_expired<H: RemoteHost>(
     host: &Rc<H>,
     backup: &Backup,
-    points: &Points,
+    points: &RestorePoints,
 ) -> Result<(), TieringError> {
-    let archive = host.remote().archive(backup.id)?;
+    let backup_store = host.remote().backup_store(backup.id)?;
     let Some(horizon) = points.horizon(backup.owner).filter(|horizon| horizon.is_complete) else {
         return Ok(());
     };
     if points.for_owner(backup.owner).expired.len() < EXPIRED_POINTS_BATCH {
         return Ok(());
     }
-    collector::delete(&**host, archive.packs_before(backup.owner, Some(horizon)).await?).await?;
-    collector::delete(&**host, archive.unfinished_points(horizon).await?).await?;
+    collector::delete(&**host, backup_store.packs_before(backup.owner, Some(horizon)).await?).await?;
+    collector::delete(&**host, backup_store.unfinished_points(horizon).await?).await?;
     collector::delete(
         &**host,
-        points.for_owner(backup.owner).expired.iter().map(|id| archive.point_name(id)).collect(),
+        points.for_owner(backup.owner).expired.iter().map(|id| backup_store.point_name(id)).collect(),
     )
     .await?;
     takeover::expire_predecessors(host, backup, points).await
@@ -274,16 +286,16 @@ async fn delete_expired<H: RemoteHost>(
 /// Deletes the remaining points once they expire, after restore points have been disabled. Until then they
 /// block the deletion of all objects.
 pub(super) async fn retire<H: RemoteHost>(host: &Rc<H>, backup: &Backup) -> Result<(), TieringError> {
-    let archive = host.remote().archive(backup.id)?;
-    let points = archive.points().await?;
-    let Points { expired, kept } = points.for_owner(backup.owner);
+    let backup_store = host.remote().backup_store(backup.id)?;
+    let points = backup_store.points().await?;
+    let RestorePoints { expired, kept } = points.for_owner(backup.owner);
     if kept.iter().all(|id| id.time_ms <= expired_before_ms(&**host)) {
         for ids in [expired, kept] {
             probe::check_current(host).await?;
-            collector::delete(&**host, ids.iter().map(|id| archive.point_name(id)).collect()).await?;
+            collector::delete(&**host, ids.iter().map(|id| backup_store.point_name(id)).collect()).await?;
         }
         probe::check_current(host).await?;
-        collector::delete(&**host, archive.packs_before(backup.owner, None).await?).await?;
+        collector::delete(&**host, backup_store.packs_before(backup.owner, None).await?).await?;
     }
     takeover::expire_predecessors(host, backup, &points).await
 }

@@ -43,7 +43,7 @@ pub(in crate::remote) async fn run<H: RemoteHost>(host: Rc<H>) {
             continue;
         }
         let has_backup = host.image().backup().is_some();
-        match Box::pin(save(&host, attempt)).await {
+        match Box::pin(run_backup_cycle(&host, attempt)).await {
             // The backup was just created. Stay due, so that the first point is written once the lease is
             // acquired.
             Ok(()) if !has_backup && host.image().backup().is_some() => attempt = 0,
@@ -68,7 +68,7 @@ fn needs_backup(image: &MetadataImage) -> bool {
         || [REMOTE_LOGS_TOPIC, ZNODES_TOPIC, SCHEMAS_TOPIC].iter().any(|name| image.topic(name).is_some())
 }
 
-async fn save<H: RemoteHost>(host: &Rc<H>, attempt: u32) -> Result<(), TieringError> {
+async fn run_backup_cycle<H: RemoteHost>(host: &Rc<H>, attempt: u32) -> Result<(), TieringError> {
     let _guard = host.remote().backup.start_lock.lock().await;
     if host.image().backup().is_none() {
         if [REMOTE_LOGS_TOPIC, SCHEMAS_TOPIC].iter().all(|name| host.image().topic(name).is_none())
@@ -100,7 +100,7 @@ async fn create_backup<H: RemoteHost>(host: &Rc<H>) -> Result<(), TieringError> 
         lease_epoch: 0,
         restoring: None,
     };
-    host.remote().archive(backup.id)?.claim(backup.owner).await?;
+    host.remote().backup_store(backup.id)?.claim(backup.owner).await?;
     let decide =
         move |image: &MetadataImage| image.backup().is_none().then_some(MetadataRecord::Backup(backup));
     Ok(submit(host, move |image, _| Ok(Decision { records: decide(image).into_iter().collect(), reply: () }))

@@ -105,7 +105,9 @@ async fn execute<H: RemoteHost>(host: Rc<H>, token: u64, step: Step) -> Report {
         Step::CutData => cuts::cut(&*host, token, false),
         Step::Resume => cuts::resume(&*host, token),
         Step::Abandon => cuts::end(&*host, token).map(|_| Report::default()),
-        Step::Pack(order) => Some(run_job(&host, token, packer::pack(Rc::clone(&host), token, order)).await),
+        Step::Pack(request) => {
+            Some(run_job(&host, token, packer::pack(Rc::clone(&host), token, request)).await)
+        }
         Step::Fill(offset) => {
             let report = run_job(&host, token, fill::fill(Rc::clone(&host), offset)).await;
             // Clear a failed job so that the next request retries it.

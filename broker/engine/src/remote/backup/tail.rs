@@ -6,7 +6,8 @@ use coord::remote::{Report, Step};
 use coord::transaction::TransactionCoordinator;
 use protocol::records::{EndTxnMarker, assign, end_txn_marker, iter_batches};
 use storage::remote::{
-    ChunkBuilder, Extent, FoundChunk, Manifest, PackSizes, Point, RemoteError, SavedLog, Transactions,
+    ChunkBuilder, Extent, FoundChunk, Manifest, PackSizes, RemoteError, RestorePoint, SavedLog,
+    TransactionTracker,
 };
 use storage::{LeaderEpoch, Offset, TopicIdPartition};
 
@@ -21,7 +22,7 @@ const LOGGER: &str = "broker::remote";
 /// The part of a saved log that is stored only in packs.
 pub(in crate::remote) struct Tail<'a> {
     pub backup: u64,
-    pub point: &'a Point,
+    pub point: &'a RestorePoint,
     pub sizes: &'a PackSizes,
     pub saved: &'a SavedLog,
 }
@@ -41,20 +42,20 @@ struct ChunkUploader<'a, H> {
     host: &'a H,
     id: TopicIdPartition,
     manifest: &'a Manifest,
-    transactions: Transactions,
-    open: Option<(ChunkBuilder, ObjectWriter<'a, H>)>,
+    transactions: TransactionTracker,
+    open_chunk: Option<(ChunkBuilder, ObjectWriter<'a, H>)>,
     uploaded: UploadedTail,
 }
 
 impl<H: RemoteHost> ChunkUploader<'_, H> {
     fn end(&self) -> Offset {
-        let open = self.open.as_ref().map(|(chunk, _)| chunk.extent().end);
+        let open = self.open_chunk.as_ref().map(|(chunk, _)| chunk.extent().end);
         open.or(self.uploaded.entries.last().map(|last| last.extent.end)).unwrap_or(self.manifest.end)
     }
 
     async fn add(&mut self, batch: &[u8]) -> Result<(), TieringError> {
         let (host, start) = (self.host, self.end());
-        let (chunk, output) = self.open.get_or_insert_with(|| {
+        let (chunk, output) = self.open_chunk.get_or_insert_with(|| {
             let (object, block_bytes) =
                 (self.manifest.object(new_nonce(host)), host.remote().settings.block_bytes);
             (
@@ -66,8 +67,8 @@ impl<H: RemoteHost> ChunkUploader<'_, H> {
         Ok(output.write(batch).await?)
     }
 
-    async fn close(&mut self) -> Result<(), TieringError> {
-        let Some((chunk, mut output)) = self.open.take() else { return Ok(()) };
+    async fn finish_chunk(&mut self) -> Result<(), TieringError> {
+        let Some((chunk, mut output)) = self.open_chunk.take() else { return Ok(()) };
         let last_epoch = chunk.last_epoch();
         let (extent, footer) = self.transactions.finish(chunk);
         output.write(&footer).await?;
@@ -91,43 +92,43 @@ impl Tail<'_> {
         last_chunk: Option<&Extent>,
         marker_epoch: Option<LeaderEpoch>,
     ) -> Result<UploadedTail, TieringError> {
-        let (remote, archive) = (host.remote(), host.remote().archive(self.backup)?);
-        let mut chunks = ChunkUploader {
+        let (remote, backup_store) = (host.remote(), host.remote().backup_store(self.backup)?);
+        let mut uploader = ChunkUploader {
             host,
             id,
             manifest,
-            transactions: Transactions::default(),
-            open: None,
+            transactions: TransactionTracker::default(),
+            open_chunk: None,
             uploaded: UploadedTail::default(),
         };
         for (pack, piece, offsets) in self.saved.piece_ranges() {
             acquire_quota(host, &remote.settings.fetch_quota, piece.bytes as usize).await;
-            match archive.read(self.sizes, pack, &[piece]).await?.remove(0) {
+            match backup_store.read(self.sizes, pack, &[piece]).await?.remove(0) {
                 Ok(batches) => {
                     for batch in iter_batches(&batches) {
                         let batch = batch?;
-                        chunks.transactions.observe(&batch);
+                        uploader.transactions.observe(&batch);
                         if batch.next_offset() > manifest.end.0 {
                             let epoch = LeaderEpoch(batch.leader_epoch());
-                            chunks.uploaded.epochs.get_or_insert((epoch, epoch)).1 = epoch;
-                            chunks.add(batch.bytes()).await?;
+                            uploader.uploaded.epochs.get_or_insert((epoch, epoch)).1 = epoch;
+                            uploader.add(batch.bytes()).await?;
                         }
                     }
                 }
                 Err(_) if offsets.end <= manifest.end => {}
                 Err(cause) => {
-                    chunks.close().await?;
+                    uploader.finish_chunk().await?;
                     let lost = FoundChunk::lost(
                         manifest.generation,
-                        chunks.end()..offsets.end,
+                        uploader.end()..offsets.end,
                         host.wall_clock_ms().0,
                     );
-                    chunks.uploaded.entries.push(lost);
-                    chunks.uploaded.causes.push(cause);
+                    uploader.uploaded.entries.push(lost);
+                    uploader.uploaded.causes.push(cause);
                 }
             }
         }
-        let open = chunks.transactions.open();
+        let open = uploader.transactions.open();
         // A chunk uploaded after the point stores the outcome of the transactions whose records it contains.
         let aborted = match last_chunk.filter(|chunk| !chunk.is_lost() && !chunk.is_page) {
             Some(chunk) if open.iter().any(|open| open.first_offset < manifest.end) => {
@@ -148,13 +149,13 @@ impl Tail<'_> {
                 self.point.id.time_ms,
             ));
             let epoch =
-                marker_epoch.or(chunks.uploaded.epochs.map(|(_, last)| last)).unwrap_or(LeaderEpoch(0));
-            assign(&mut batch, chunks.end().max(self.saved.end).0, epoch.0, None);
-            iter_batches(&batch).flatten().for_each(|marker| chunks.transactions.observe(&marker));
-            chunks.add(&batch).await?;
+                marker_epoch.or(uploader.uploaded.epochs.map(|(_, last)| last)).unwrap_or(LeaderEpoch(0));
+            assign(&mut batch, uploader.end().max(self.saved.end).0, epoch.0, None);
+            iter_batches(&batch).flatten().for_each(|marker| uploader.transactions.observe(&marker));
+            uploader.add(&batch).await?;
         }
-        chunks.close().await?;
-        Ok(chunks.uploaded)
+        uploader.finish_chunk().await?;
+        Ok(uploader.uploaded)
     }
 }
 

@@ -8,12 +8,12 @@ use std::rc::Rc;
 
 use coord::metadata::decide::Decision;
 use coord::metadata::{Backup, MetadataRecord};
-use storage::remote::{Archive, ClusterInfo, Points, RemoteError};
+use storage::remote::{BackupStore, ClusterInfo, RemoteError, RestorePoints};
 
 use super::points::{self, ChosenPoint};
 use super::{BackupError, lease};
 use crate::controller::commands::submit;
-use crate::remote::state::{TieringError, proven_now_ms};
+use crate::remote::state::{TieringError, validated_now_ms};
 use crate::remote::{RemoteHost, collector, probe};
 
 const LOGGER: &str = "broker::remote";
@@ -34,7 +34,7 @@ pub struct ReclaimPlan {
 /// Stores the description of `owner` in the bucket.
 pub(super) async fn write_cluster_info(
     host: &impl RemoteHost,
-    archive: Archive<'_>,
+    backup_store: BackupStore<'_>,
     owner: u64,
     is_restored: bool,
 ) -> Result<(), RemoteError> {
@@ -44,10 +44,10 @@ pub(super) async fn write_cluster_info(
     let info = ClusterInfo {
         name,
         host: settings.host_name.clone(),
-        since_ms: now_ms.max(proven_now_ms(host)),
+        since_ms: now_ms.max(validated_now_ms(host)),
         is_restored,
     };
-    archive.describe(owner, &info, now_ms).await
+    backup_store.put_cluster_info(owner, &info, now_ms).await
 }
 
 /// Fails if the cluster that wrote the backup's newest point may still be running.
@@ -84,14 +84,14 @@ pub async fn reclaim<H: RemoteHost>(
         Err(TieringError::Bucket(RemoteError::Outdated(_))) => false,
         Err(error) => return Err(error.into()),
     };
-    let archive = host.remote().archive(backup.id)?;
-    let points = archive.points().await?;
+    let backup_store = host.remote().backup_store(backup.id)?;
+    let points = backup_store.points().await?;
     let is_late = is_takeover && points.for_owner(backup.owner).kept.is_empty() && !points.kept.is_empty();
     let mut plan = ReclaimPlan { is_takeover, is_late, ..ReclaimPlan::default() };
     if let Some(id) = points.kept.last().copied().filter(|id| !is_takeover || id.owner > backup.owner) {
-        let other = points::describe(archive, id).await?;
+        let other = points::describe(backup_store, id).await?;
         // Ignore errors: the point is only informational, and may need a key that this cluster lacks.
-        let loaded = points::load(archive, id).await.ok();
+        let loaded = points::load(backup_store, id).await.ok();
         if !is_forced && !validate_only {
             check_stopped(&*host, &other, loaded.as_ref().map_or(0, |(point, _)| point.interval_ms))?;
         }
@@ -105,9 +105,9 @@ pub async fn reclaim<H: RemoteHost>(
     if validate_only {
         return Ok(plan);
     }
-    let owner = archive.next_owner(backup.owner).await?.saturating_add(host.random_bits() >> 32);
-    write_cluster_info(&*host, archive, owner, false).await?;
-    archive.claim(owner).await?;
+    let owner = backup_store.next_owner(backup.owner).await?.saturating_add(host.random_bits() >> 32);
+    write_cluster_info(&*host, backup_store, owner, false).await?;
+    backup_store.claim(owner).await?;
     let records = vec![MetadataRecord::Backup(Backup { owner, lease_epoch: 0, ..backup })];
     submit(&host, move |_, _| Ok(Decision { records, reply: () })).await?;
     host.remote().probe_signal.wake();
@@ -119,9 +119,9 @@ pub async fn reclaim<H: RemoteHost>(
 pub(super) async fn expire_predecessors<H: RemoteHost>(
     host: &Rc<H>,
     backup: &Backup,
-    points: &Points,
+    points: &RestorePoints,
 ) -> Result<(), TieringError> {
-    let archive = host.remote().archive(backup.id)?;
+    let backup_store = host.remote().backup_store(backup.id)?;
     // The first owner, whose number fits in 32 bits, has no predecessors.
     if backup.owner >> 32 == 0 {
         return Ok(());
@@ -129,14 +129,14 @@ pub(super) async fn expire_predecessors<H: RemoteHost>(
     if !points.has_predecessor(backup.owner) {
         // Check ownership after the listing, as the collector does for chunks.
         probe::check_current(host).await?;
-        return collector::delete(&**host, archive.leftovers_before(backup.owner).await?).await;
+        return collector::delete(&**host, backup_store.objects_of_earlier_owners(backup.owner).await?).await;
     }
-    let expired_before_ms = proven_now_ms(&**host).saturating_sub(host.remote().settings.quarantine_ms);
-    if archive.cluster(backup.owner).await?.is_some_and(|info| info.since_ms <= expired_before_ms) {
+    let expired_before_ms = validated_now_ms(&**host).saturating_sub(host.remote().settings.quarantine_ms);
+    if backup_store.cluster_info(backup.owner).await?.is_some_and(|info| info.since_ms <= expired_before_ms) {
         probe::check_current(host).await?;
         for ids in [&points.expired, &points.kept] {
             let earlier = ids.iter().filter(|id| id.owner < backup.owner);
-            collector::delete(&**host, earlier.map(|id| archive.point_name(id)).collect()).await?;
+            collector::delete(&**host, earlier.map(|id| backup_store.point_name(id)).collect()).await?;
         }
     }
     Ok(())

@@ -12,7 +12,7 @@ use coord::metadata::{MetadataImage, TopicImage};
 use coord::remote::Command;
 use futures::{FutureExt, StreamExt, TryStreamExt, stream};
 use storage::data_dir::FormatVersion;
-use storage::remote::{Archive, Manifest, Point, SavedLogs, family_of};
+use storage::remote::{BackupStore, Manifest, RestorePoint, SavedLogs, clone_family_id};
 use storage::{LeaderEpoch, TopicIdPartition};
 use uuid::Uuid;
 
@@ -87,9 +87,10 @@ async fn restore<H: RemoteHost>(
     drop(image);
     let backup = backup
         .ok_or_else(|| BackupError::invalid("The cluster has no restore points, or is being restored."))?;
-    let archive = host.remote().archive(backup.id)?;
-    let (point, image, source) = find_point(archive, lease::check(host, &backup).await?.1, options).await?;
-    let id = Uuid::from_u64_pair(family_of(source.id), host.random_bits());
+    let backup_store = host.remote().backup_store(backup.id)?;
+    let (point, image, source) =
+        find_point(backup_store, lease::check(host, &backup).await?.1, options).await?;
+    let id = Uuid::from_u64_pair(clone_family_id(source.id), host.random_bits());
     let create = |epoch: LeaderEpoch, validate_only: bool| {
         let (source, name) = (source.clone(), options.name.clone());
         submit(host, move |image, context| {
@@ -99,7 +100,7 @@ async fn restore<H: RemoteHost>(
     };
     create(LeaderEpoch(0), true).await?;
 
-    let saved = archive.logs(&point, |id| id.topic_id == source.id).await?;
+    let saved = backup_store.logs(&point, |id| id.topic_id == source.id).await?;
     let ids: Vec<_> =
         source.indexed_partitions().map(|(index, _)| TopicIdPartition::new(source.id, index)).collect();
     if let Some(absent) = ids.iter().find(|id| saved.logs.get(id).is_none_or(|log| log.manifest.is_none())) {
@@ -112,12 +113,12 @@ async fn restore<H: RemoteHost>(
         return Err(BackupError::invalid(text));
     }
     let mut findings =
-        Verifier { host: &**host, archive, image: &image, depth: Depth::Listing }.run(&saved).await?;
+        Verifier { host: &**host, backup_store, image: &image, depth: Depth::Listing }.run(&saved).await?;
     if !options.validate_only {
         let imports = stream::iter(&ids)
-            .map(|source_id| import(host, (archive, &point, &saved), (&source, *source_id), id));
+            .map(|source_id| import(host, (backup_store, &point, &saved), (&source, *source_id), id));
         let imported: Vec<_> = imports.buffered(CONCURRENT_IMPORTS_MAX).try_collect().await?;
-        if !archive.points().await?.kept.contains(&point.id) {
+        if !backup_store.points().await?.kept.contains(&point.id) {
             return Err(BackupError::invalid("The restore point has just expired."));
         }
         let last_epoch = imported
@@ -129,25 +130,30 @@ async fn restore<H: RemoteHost>(
         let lost: Vec<_> =
             imported.into_iter().flat_map(|(_, lost)| lost).filter(|lost| !findings.contains(lost)).collect();
         findings.extend(lost);
-        broker_log::info!(topic = options.name, point = archive.point_name(&point.id), "restored a topic");
+        broker_log::info!(
+            topic = options.name,
+            point = backup_store.point_name(&point.id),
+            "restored a topic"
+        );
     }
-    let spans = saved.logs.values().filter_map(|log| Some(log.end.0 - log.manifest.as_ref()?.log_start.0));
-    let point = points::describe(archive, point.id).await?;
-    Ok(RestoredTopic { point, id, partition_count: ids.len(), offset_count: spans.sum(), findings })
+    let offset_counts =
+        saved.logs.values().filter_map(|log| Some(log.end.0 - log.manifest.as_ref()?.log_start.0));
+    let point = points::describe(backup_store, point.id).await?;
+    Ok(RestoredTopic { point, id, partition_count: ids.len(), offset_count: offset_counts.sum(), findings })
 }
 
 /// Finds the newest point that has all partitions of the topic, preferring the points of the latest owner.
 async fn find_point(
-    archive: Archive<'_>,
-    mut points: storage::remote::Points,
+    backup_store: BackupStore<'_>,
+    mut points: storage::remote::RestorePoints,
     options: &TopicRestoreOptions,
-) -> Result<(Point, MetadataImage, TopicImage), BackupError> {
+) -> Result<(RestorePoint, MetadataImage, TopicImage), BackupError> {
     if let Some(cluster) = &options.cluster {
-        let owners = points::owners_named(archive, &points, cluster).await?;
+        let owners = points::owners_named(backup_store, &points, cluster).await?;
         points.kept.retain(|id| owners.contains(&id.owner));
     }
     for id in points.kept.iter().rev().filter(|id| id.time_ms <= options.time_ms) {
-        let (point, image) = match points::load(archive, *id).await {
+        let (point, image) = match points::load(backup_store, *id).await {
             Err(error) if error.is_damage() => continue,
             loaded => loaded?,
         };
@@ -174,7 +180,7 @@ async fn find_point(
 /// to damaged packs.
 async fn import<H: RemoteHost>(
     host: &Rc<H>,
-    (archive, point, saved): (Archive<'_>, &Point, &SavedLogs),
+    (backup_store, point, saved): (BackupStore<'_>, &RestorePoint, &SavedLogs),
     (source, source_id): (&TopicImage, TopicIdPartition),
     topic_id: Uuid,
 ) -> Result<(Option<LeaderEpoch>, Vec<Finding>), TieringError> {
@@ -182,7 +188,7 @@ async fn import<H: RemoteHost>(
     let original = log.manifest.as_ref().expect("the caller checked that the manifest exists");
     let mut manifest =
         original.descendant(Manifest::new_generation(original.tiering_epoch, host.random_bits()));
-    let tail = Tail { backup: archive.id, point, sizes: &saved.sizes, saved: log };
+    let tail = Tail { backup: backup_store.id, point, sizes: &saved.sizes, saved: log };
     let uploaded = tail.upload(&**host, id, &manifest, None, None).await?;
     uploaded.entries.iter().for_each(|entry| manifest.push(entry));
     let lost = uploaded.entries.iter().map(|entry| entry.extent).filter(|extent| extent.is_lost());

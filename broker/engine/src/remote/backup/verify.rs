@@ -8,7 +8,9 @@ use std::time::Duration;
 use coord::config::topic::tiering_epoch;
 use coord::metadata::MetadataImage;
 use futures::{FutureExt, StreamExt, TryStreamExt, stream};
-use storage::remote::{Archive, ObjectId, PackId, PackSizes, Point, RemoteError, SavedLog, SavedLogs};
+use storage::remote::{
+    BackupStore, ObjectId, PackId, PackSizes, RemoteError, RestorePoint, SavedLog, SavedLogs,
+};
 use storage::{Offset, TopicIdPartition};
 
 use super::points::{self, ChosenPoint, Selector};
@@ -29,7 +31,7 @@ const PACK_SCRUB_INTERVAL_MS: i64 = 3_600_000;
 
 /// The delay before a failed pack read is retried. If the retry fails too, the pack counts as damaged.
 const RETRY_TICKS: i64 = 5;
-const SCRUB_SUBJECT: &str = "scrubbing the newest restore point";
+const SCRUB_OPERATION: &str = "scrubbing the newest restore point";
 
 /// Damaged or missing data that a restore could not recover.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -68,7 +70,7 @@ pub(super) enum Depth<'a> {
 /// Verifies the objects of one restore point.
 pub(super) struct Verifier<'a, H> {
     pub host: &'a H,
-    pub archive: Archive<'a>,
+    pub backup_store: BackupStore<'a>,
     pub image: &'a MetadataImage,
     pub depth: Depth<'a>,
 }
@@ -119,10 +121,12 @@ impl<H: RemoteHost> Verifier<'_, H> {
             let checked = match self.depth {
                 Depth::Contents(progress, None) => {
                     self.record_read(progress, piece.bytes as usize).await?;
-                    self.archive.read(sizes, pack, &[piece]).await?.remove(0).map(drop)
+                    self.backup_store.read(sizes, pack, &[piece]).await?.remove(0).map(drop)
                 }
                 // Reading a piece of a lost pack fails without a request to the bucket.
-                _ if piece.bytes == 0 => self.archive.read(sizes, pack, &[piece]).await?.remove(0).map(drop),
+                _ if piece.bytes == 0 => {
+                    self.backup_store.read(sizes, pack, &[piece]).await?.remove(0).map(drop)
+                }
                 _ => Ok(()),
             };
             let Err(cause) = checked else { continue };
@@ -192,12 +196,12 @@ impl<H: RemoteHost> Verifier<'_, H> {
 /// Verifies all logs of a point.
 pub(super) async fn collect_findings<H: RemoteHost>(
     host: &H,
-    archive: Archive<'_>,
-    (point, image): (&Point, &MetadataImage),
+    backup_store: BackupStore<'_>,
+    (point, image): (&RestorePoint, &MetadataImage),
     depth: Depth<'_>,
 ) -> Result<Vec<Finding>, TieringError> {
-    let saved = archive.logs(point, |id| image.topic_by_id(id.topic_id).is_some()).await?;
-    Verifier { host, archive, image, depth }.run(&saved).await
+    let saved = backup_store.logs(point, |id| image.topic_by_id(id.topic_id).is_some()).await?;
+    Verifier { host, backup_store, image, depth }.run(&saved).await
 }
 
 /// Starts or polls the job that verifies a point. Returns its result once it has finished, and the bytes read
@@ -227,14 +231,14 @@ async fn verify_chosen(
     progress: Option<&Progress>,
 ) -> Result<Verification, BackupError> {
     let (mut point, mut subset) = (points::choose(host, selector).await?, None::<BTreeSet<ObjectId>>);
-    let archive = host.remote().archive(point.backup)?;
+    let backup_store = host.remote().backup_store(point.backup)?;
     loop {
         let depth = progress.map_or(Depth::Listing, |progress| Depth::Contents(progress, subset.as_ref()));
         let found = async {
-            let (saved, image) = points::load_chosen(archive, point.id).await?;
-            Ok::<_, BackupError>(collect_findings(host, archive, (&saved, &image), depth).await?)
+            let (saved, image) = points::load_chosen(backup_store, point.id).await?;
+            Ok::<_, BackupError>(collect_findings(host, backup_store, (&saved, &image), depth).await?)
         };
-        let (found, points) = (found.await, archive.points().await?);
+        let (found, points) = (found.await, backup_store.points().await?);
         // The point may expire during a long verification. In that case, report only damage that also affects
         // the newest point.
         let newest = points.for_owner(point.id.owner).at(i64::MAX, selector.allows_partial);
@@ -260,7 +264,7 @@ pub(in crate::remote) async fn scrub_packs<H: RemoteHost>(host: Rc<H>) {
         if let Err(error) = Box::pin(scrub_newest(&*host)).await
             && error.is_damage()
         {
-            remote.record_failure(host.now_ms(), SCRUB_SUBJECT, &error);
+            remote.record_failure(host.now_ms(), SCRUB_OPERATION, &error);
         }
     }
 }
@@ -269,42 +273,42 @@ async fn scrub_newest(host: &impl RemoteHost) -> Result<(), RemoteError> {
     let Some(backup) = host.image().backup().filter(|backup| lease::is_held(host, backup)).cloned() else {
         return Ok(());
     };
-    let archive = host.remote().archive(backup.id)?;
-    let Some(id) = archive.points().await?.for_owner(backup.owner).kept.pop() else { return Ok(()) };
-    let point = archive.point(id).await?;
-    let (packs, cause) = match find_damage(host, archive, &point).await {
+    let backup_store = host.remote().backup_store(backup.id)?;
+    let Some(id) = backup_store.points().await?.for_owner(backup.owner).kept.pop() else { return Ok(()) };
+    let point = backup_store.point(id).await?;
+    let (packs, cause) = match find_damage(host, backup_store, &point).await {
         Ok(Some(damage)) => damage,
         Ok(None) => return Ok(()),
         Err(error) => {
             let RemoteError::Request { name, .. } = &error else { return Err(error) };
             host.sleep(host.remote().settings.ticks(RETRY_TICKS)).await;
-            let Some(pack) = point.packs.iter().find(|pack| archive.pack_name(pack) == *name) else {
+            let Some(pack) = point.packs.iter().find(|pack| backup_store.pack_name(pack) == *name) else {
                 return Ok(());
             };
-            match archive.bucket.read(name, 0, vec![1]).await {
+            match backup_store.bucket.read(name, 0, vec![1]).await {
                 Ok(_) => return Ok(()),
                 Err(_) => (vec![*pack], error),
             }
         }
     };
     // If the point expired during the pass, its packs may have been deleted.
-    let Some(newest) = archive.points().await?.for_owner(backup.owner).kept.pop() else { return Ok(()) };
-    let in_use = archive.point(newest).await?.packs;
+    let Some(newest) = backup_store.points().await?.for_owner(backup.owner).kept.pop() else { return Ok(()) };
+    let in_use = backup_store.point(newest).await?.packs;
     if !packs.iter().all(|pack| in_use.contains(pack)) {
         return Ok(());
     }
     host.remote().backup.damaged_packs.borrow_mut().extend(packs);
-    host.remote().record_failure(host.now_ms(), SCRUB_SUBJECT, &cause);
+    host.remote().record_failure(host.now_ms(), SCRUB_OPERATION, &cause);
     Ok(())
 }
 
 /// Reads a point's packs. Returns the first damage found, with the packs that may contain it.
 async fn find_damage(
     host: &impl RemoteHost,
-    archive: Archive<'_>,
-    point: &Point,
+    backup_store: BackupStore<'_>,
+    point: &RestorePoint,
 ) -> Result<Option<(Vec<PackId>, RemoteError)>, RemoteError> {
-    let saved = archive.logs(point, |_| true).await?;
+    let saved = backup_store.logs(point, |_| true).await?;
     if let Some(cause) = saved.lost_packs.first() {
         return Ok(Some((point.packs.clone(), cause.clone())));
     }
@@ -314,7 +318,7 @@ async fn find_damage(
     pieces.rotate_left(first);
     for (pack, piece) in pieces.into_iter().take_while(|_| !host.is_closing()) {
         scrub::pace(host, piece.bytes as usize).await;
-        if let Err(cause) = archive.read(&saved.sizes, *pack, &[*piece]).await?.remove(0) {
+        if let Err(cause) = backup_store.read(&saved.sizes, *pack, &[*piece]).await?.remove(0) {
             return Ok(Some((vec![*pack], cause)));
         }
     }

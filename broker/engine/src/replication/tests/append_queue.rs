@@ -67,14 +67,14 @@ fn a_batch_does_not_overtake_one_rejected_with_not_enough_replicas() {
             records: batch(7, sequence, 10).into(),
             validation: None,
         };
-        let rules = AppendOptions {
+        let options = AppendOptions {
             allow_zstd: true,
             wait_until_durable: false,
             acks_all: true,
             timeout: Duration::from_secs(30),
             transaction_version: 0,
         };
-        let results = append_now(&host, &[append], rules).now_or_never().unwrap();
+        let results = append_now(&host, &[append], options).now_or_never().unwrap();
         results[0].as_ref().map(|success| success.base_offset).map_err(|failure| failure.code)
     };
     cluster.crash(2, Survival::Nothing, 1);

@@ -1,6 +1,6 @@
 //! Tests of a follower whose free disk space is below `low_space_bytes`.
 
-use storage::clock::ProvenWallClockMs;
+use storage::clock::ValidatedWallClockMs;
 
 use super::*;
 
@@ -8,7 +8,10 @@ fn set_free_space(cluster: &mut Cluster, index: usize, bytes: u64) {
     let node = &mut cluster.nodes[index];
     node.disk.set_free_space(bytes);
     let process = node.process.as_mut().unwrap();
-    process.pool.run_until(process.host.store.tick(MonotonicMs(NOW_MS), ProvenWallClockMs(NOW_MS))).unwrap();
+    process
+        .pool
+        .run_until(process.host.store.tick(MonotonicMs(NOW_MS), ValidatedWallClockMs(NOW_MS)))
+        .unwrap();
 }
 
 #[test]

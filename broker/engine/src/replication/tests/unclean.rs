@@ -2,7 +2,7 @@
 //! the logs diverge.
 
 use coord::metadata::decide::{ElectionType, elect_replica_leader};
-use storage::ProvenWallClockMs;
+use storage::ValidatedWallClockMs;
 use storage::cleaner::{CleanerConfig, CleanerHost};
 
 use super::*;
@@ -63,7 +63,7 @@ fn delete(cluster: &mut Cluster, deletion: Deletion) {
     }
     store.update_config(topic_id, &Rc::new(config));
     process.pool.run_until(store.flush()).unwrap();
-    process.pool.run_until(store.enforce_retention(ProvenWallClockMs(NOW_MS + 1000))).unwrap();
+    process.pool.run_until(store.enforce_retention(ValidatedWallClockMs(NOW_MS + 1000))).unwrap();
     process.pool.run_until(store.flush()).unwrap();
     assert!(log.offsets().log_start_offset > Offset(COMMON_END.into()), "{deletion:?}");
 }
@@ -136,7 +136,11 @@ fn run(case: Case) {
         (offsets.high_watermark, offsets.log_end_offset)
     };
     for follower in [0, FOLLOWER] {
-        assert_eq!(offsets(follower), offsets(ELECTED), "{case:?}: node {follower} must not keep lost records");
+        assert_eq!(
+            offsets(follower),
+            offsets(ELECTED),
+            "{case:?}: node {follower} must not keep lost records"
+        );
     }
     append_batches(&mut cluster, ELECTED, 2, case.records_per_batch);
     cluster.settle();
@@ -162,7 +166,7 @@ fn a_follower_that_has_deleted_past_the_divergence_gets_every_record_of_the_new_
 }
 
 #[test]
-fn a_follower_gets_back_the_last_common_records_if_it_has_compacted_them_away() {
+fn a_follower_recovers_the_last_common_records_that_it_has_compacted() {
     let mut cluster = cluster_before_election();
     let topic_id = cluster.topic_id;
     let process = cluster.nodes[FOLLOWER].process.as_mut().unwrap();
@@ -172,7 +176,7 @@ fn a_follower_gets_back_the_last_common_records_if_it_has_compacted_them_away() 
     let cleaner = CleanerConfig { dedupe_buffer_bytes: 1 << 20, io_buffer_bytes: 4 << 10 };
     process
         .pool
-        .run_until(store.clean_next(&InlineHost, &cleaner, ProvenWallClockMs(NOW_MS)))
+        .run_until(store.clean_next(&InlineHost, &cleaner, ValidatedWallClockMs(NOW_MS)))
         .unwrap()
         .unwrap();
     cluster.crash(FOLLOWER, Survival::Everything, 1);

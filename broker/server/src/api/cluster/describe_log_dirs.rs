@@ -41,15 +41,17 @@ pub(crate) async fn handle(call: Call) -> HandlerResult {
     let collect_sizes = move |shard: &std::rc::Rc<Shard>| std::future::ready(sizes(shard, &selection));
     let dirs = &call.shard.broker.data_dirs;
     let mut by_directory = vec![BTreeMap::<String, Vec<_>>::new(); dirs.ids.count()];
-    for (position, topic, partition) in call.shard.mesh.call_all(collect_sizes).await.into_iter().flatten() {
-        by_directory[position].entry(topic).or_default().push(partition);
+    for (directory_index, topic, partition) in
+        call.shard.mesh.call_all(collect_sizes).await.into_iter().flatten()
+    {
+        by_directory[directory_index].entry(topic).or_default().push(partition);
     }
-    let online = dirs.paths().zip(by_directory).enumerate().map(|(position, (path, by_topic))| {
+    let online = dirs.paths().zip(by_directory).enumerate().map(|(directory_index, (path, by_topic))| {
         let topics = by_topic.into_iter().map(|(name, mut partitions)| {
             partitions.sort_unstable_by_key(|partition| partition.partition_index);
             DescribeLogDirsTopic { name: Cow::Owned(name), partitions, ..Default::default() }
         });
-        let is_cordoned = call.shard.image().is_directory_cordoned(call.shard.broker_id(), position);
+        let is_cordoned = call.shard.image().is_directory_cordoned(call.shard.broker_id(), directory_index);
         DescribeLogDirsResult { is_cordoned, ..describe(path, topics.collect()) }
     });
     let results = online.chain(dirs.offline.iter().map(|path| offline(path))).collect();
@@ -70,7 +72,7 @@ fn sizes(shard: &Shard, selection: &Selection) -> Vec<(usize, String, DescribeLo
     for log in selected_ids.unwrap_or_else(|| store.partitions()).iter().filter_map(|id| store.partition(id))
     {
         let (id, bytes, offsets) = (log.id(), log.size_bytes(), log.offsets());
-        let mut add = |position, bytes: u64, offset_lag, is_future_key| {
+        let mut add = |directory_index, bytes: u64, offset_lag, is_future_key| {
             let (partition_index, partition_size) =
                 (id.partition.0, i64::try_from(bytes).unwrap_or(i64::MAX));
             let row = DescribeLogDirsPartition {
@@ -80,7 +82,7 @@ fn sizes(shard: &Shard, selection: &Selection) -> Vec<(usize, String, DescribeLo
                 is_future_key,
                 ..Default::default()
             };
-            rows.push((position, log.topic().to_string(), row));
+            rows.push((directory_index, log.topic().to_string(), row));
         };
         let leader = shard.replication.replicas.get(&id).and_then(|replica| replica.leader_positions());
         let lag = leader.map_or(0, |leader| offset_lag(leader.high_watermark, offsets.log_end_offset));

@@ -43,7 +43,7 @@ pub(crate) fn take_denied(call: &Call, request: &mut AlterConfigsRequest<'_>) ->
 }
 
 /// Adds the errors of the denied resources to the controller's response.
-pub(crate) fn complete(_: &Call, response: &mut AlterConfigsResponse<'_>, denied: Vec<DeniedResource>) {
+pub(crate) fn amend_response(_: &Call, response: &mut AlterConfigsResponse<'_>, denied: Vec<DeniedResource>) {
     configs::add_denied(&mut response.responses, denied, |resource| AlterConfigsResourceResponse {
         error_code: resource.error.code(),
         error_message: Some(resource.error.message().into()),

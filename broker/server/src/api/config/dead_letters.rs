@@ -31,7 +31,7 @@ pub(super) fn authorize(call: &Call, group: &str, edit: &mut ConfigEdit) -> Resu
     }
     let owner = match new_value(edit, DEAD_LETTER_TOPIC) {
         None if is_unrestricted => return Ok(()),
-        None => return check_scope(call, group, edit),
+        None => return check_is_owner(call, group, edit),
         Some(topic) if topic.is_empty() || is_unrestricted => None,
         Some(topic) => Some(new_owner(call, group, topic)?.to_string()),
     };
@@ -87,7 +87,7 @@ fn new_owner(call: &Call, group: &str, topic: &str) -> Result<DeadLetterOwner, R
 
 /// Rejects an incremental edit by a non-owner that sets `COPY_RECORDS` or `RECORD_TTL`, because it could copy
 /// more data with the owner's permissions.
-fn check_scope(call: &Call, group: &str, edit: &ConfigEdit) -> Result<(), ResourceError> {
+fn check_is_owner(call: &Call, group: &str, edit: &ConfigEdit) -> Result<(), ResourceError> {
     let is_set = |name: &&str| new_value(edit, name).is_some_and(|value| !value.is_empty());
     let (ConfigEdit::Incremental(_), Some(name)) =
         (edit, [COPY_RECORDS, RECORD_TTL].into_iter().find(is_set))
@@ -115,10 +115,10 @@ mod tests {
     #[test]
     fn only_the_current_values_count_as_unchanged() {
         let current = |name: &str| (name == DEAD_LETTER_TOPIC).then_some("dlq.a");
-        let is_repeated = |name: &str, value: &str| {
+        let keeps_value = |name: &str, value: &str| {
             is_unchanged(&ConfigEdit::Replace(vec![(name.to_owned(), Some(value.to_owned()))]), &current)
         };
-        assert!(is_repeated(DEAD_LETTER_TOPIC, "dlq.a"));
-        assert!(!is_repeated(DEAD_LETTER_TOPIC, "dlq.b") && !is_repeated(RECORD_TTL, "1"));
+        assert!(keeps_value(DEAD_LETTER_TOPIC, "dlq.a"));
+        assert!(!keeps_value(DEAD_LETTER_TOPIC, "dlq.b") && !keeps_value(RECORD_TTL, "1"));
     }
 }

@@ -41,8 +41,8 @@ use crate::shard::Shard;
 /// Responds from this shard's image and the node's settings.
 pub(crate) async fn handle(call: Call) -> HandlerResult {
     let request: DescribeConfigsRequest<'_> = call.decode()?;
-    let tiering_failure = if requests_status(&request, TIERING_FAILURE_CONFIG) {
-        call.shard.tiering_failure().await
+    let tiering_error = if requests_status(&request, TIERING_FAILURE_CONFIG) {
+        call.shard.tiering_error().await
     } else {
         None
     };
@@ -78,7 +78,7 @@ pub(crate) async fn handle(call: Call) -> HandlerResult {
         Vec::new()
     };
     settings.extend(produce_rejection.map(kafka_names::produce_rejection));
-    settings.extend(tiering_failure.map(kafka_names::tiering_failure));
+    settings.extend(tiering_error.map(kafka_names::tiering_failure));
     settings.extend((strays > 0).then(|| kafka_names::stray_partitions(strays)));
     settings.extend((tiered > 0).then(|| kafka_names::tiered_replicas(tiered)));
     let describer = ConfigDescriber {

@@ -61,7 +61,7 @@ pub(crate) fn take_denied(
 }
 
 /// Adds the errors of the denied resources to the controller's response.
-pub(crate) fn complete(
+pub(crate) fn amend_response(
     _: &Call,
     response: &mut IncrementalAlterConfigsResponse<'_>,
     denied: Vec<DeniedResource>,

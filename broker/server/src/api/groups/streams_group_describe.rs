@@ -38,7 +38,7 @@ pub(crate) async fn handle(call: Call) -> HandlerResult {
     };
     let found = coordinate::read_keys::<GroupCoordinator, _, _>(&call, &allowed, describe).await;
     groups.extend(allowed.iter().zip(found).map(|(group_id, found)| match found {
-        Ok(group) => complete(&call, &request, group),
+        Ok(group) => finish_description(&call, &request, group),
         Err(error) => error_result(group_id, error.into()),
     }));
     call.respond(&StreamsGroupDescribeResponse { groups, ..Default::default() })
@@ -51,7 +51,7 @@ fn check(call: &Call, group_id: &str) -> Result<(), GroupError> {
 }
 
 /// Adds the optional fields, or hides a group with topics that the client may not describe.
-fn complete(
+fn finish_description(
     call: &Call,
     request: &StreamsGroupDescribeRequest<'_>,
     mut group: DescribedGroup<'static>,

@@ -56,7 +56,7 @@ pub(super) fn check_enabled(shard: &Shard) -> Result<(), GroupError> {
 fn authorize(call: &Call, request: &StreamsGroupHeartbeatRequest<'_>) -> Result<(), GroupError> {
     call.authorize(Operation::Read, ResourceType::Group, &request.group_id)?;
     if let Some(topology) = &request.topology {
-        for topic in streams::topics_of(topology)? {
+        for topic in streams::topology_topics(topology)? {
             let allowed = call.authorize(Operation::Describe, ResourceType::Topic, topic);
             allowed.map_err(|code| {
                 GroupError::new(code, format!("Not authorized to describe topic {topic}."))

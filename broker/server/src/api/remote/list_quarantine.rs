@@ -9,7 +9,7 @@ use crate::api::call::{Call, HandlerResult};
 
 pub(crate) async fn handle(call: Call) -> HandlerResult {
     let request: ListQuarantineRequest<'_> = call.decode()?;
-    call.respond(&respond(&call, &request).await.unwrap_or_else(|BackupError(code, message)| {
+    call.respond(&execute(&call, &request).await.unwrap_or_else(|BackupError(code, message)| {
         ListQuarantineResponse {
             error_code: code.0,
             error_message: Some(message.into()),
@@ -18,7 +18,7 @@ pub(crate) async fn handle(call: Call) -> HandlerResult {
     }))
 }
 
-async fn respond(
+async fn execute(
     call: &Call,
     _: &ListQuarantineRequest<'_>,
 ) -> Result<ListQuarantineResponse<'static>, BackupError> {

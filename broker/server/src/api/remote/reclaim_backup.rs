@@ -13,7 +13,7 @@ use crate::api::call::{Call, HandlerResult};
 /// Responds when the ownership claim is in the bucket and in the metadata.
 pub(crate) async fn handle(call: Call) -> HandlerResult {
     let request: ReclaimBackupRequest<'_> = call.decode()?;
-    call.respond(&respond(&call, &request).await.unwrap_or_else(|BackupError(code, message)| {
+    call.respond(&execute(&call, &request).await.unwrap_or_else(|BackupError(code, message)| {
         ReclaimBackupResponse {
             error_code: code.0,
             error_message: Some(message.into()),
@@ -22,7 +22,7 @@ pub(crate) async fn handle(call: Call) -> HandlerResult {
     }))
 }
 
-async fn respond(
+async fn execute(
     call: &Call,
     request: &ReclaimBackupRequest<'_>,
 ) -> Result<ReclaimBackupResponse<'static>, BackupError> {

@@ -14,7 +14,7 @@ use crate::api::call::{Call, HandlerResult};
 /// Responds when the restore has started.
 pub(crate) async fn handle(call: Call) -> HandlerResult {
     let request: RestoreClusterRequest<'_> = call.decode()?;
-    call.respond(&respond(&call, &request).await.unwrap_or_else(|BackupError(code, message)| {
+    call.respond(&execute(&call, &request).await.unwrap_or_else(|BackupError(code, message)| {
         RestoreClusterResponse {
             error_code: code.0,
             error_message: Some(message.into()),
@@ -23,7 +23,7 @@ pub(crate) async fn handle(call: Call) -> HandlerResult {
     }))
 }
 
-async fn respond(
+async fn execute(
     call: &Call,
     request: &RestoreClusterRequest<'_>,
 ) -> Result<RestoreClusterResponse<'static>, BackupError> {

@@ -12,12 +12,12 @@ use crate::api::call::{Call, HandlerResult};
 /// Responds when the topic is in the metadata, or after a few seconds with `is_running`.
 pub(crate) async fn handle(call: Call) -> HandlerResult {
     let request: RestoreTopicRequest<'_> = call.decode()?;
-    call.respond(&respond(&call, &request).await.unwrap_or_else(|BackupError(code, message)| {
+    call.respond(&execute(&call, &request).await.unwrap_or_else(|BackupError(code, message)| {
         RestoreTopicResponse { error_code: code.0, error_message: Some(message.into()), ..Default::default() }
     }))
 }
 
-async fn respond(
+async fn execute(
     call: &Call,
     request: &RestoreTopicRequest<'_>,
 ) -> Result<RestoreTopicResponse<'static>, BackupError> {

@@ -14,7 +14,7 @@ use crate::api::call::{Call, HandlerResult};
 /// Responds with the result, or after a few seconds with the progress.
 pub(crate) async fn handle(call: Call) -> HandlerResult {
     let request: VerifyRestorePointRequest<'_> = call.decode()?;
-    call.respond(&respond(&call, &request).await.unwrap_or_else(|BackupError(code, message)| {
+    call.respond(&execute(&call, &request).await.unwrap_or_else(|BackupError(code, message)| {
         VerifyRestorePointResponse {
             error_code: code.0,
             error_message: Some(message.into()),
@@ -23,7 +23,7 @@ pub(crate) async fn handle(call: Call) -> HandlerResult {
     }))
 }
 
-async fn respond(
+async fn execute(
     call: &Call,
     request: &VerifyRestorePointRequest<'_>,
 ) -> Result<VerifyRestorePointResponse<'static>, BackupError> {

@@ -15,7 +15,7 @@ use crate::shard::Shard;
 
 const MISSING: i8 = 0;
 const CORRUPT: i8 = 1;
-const LOST_END: i8 = 2;
+const LOST_TAIL: i8 = 2;
 
 /// Collects the damaged replicas from all shards.
 pub(crate) async fn handle(call: Call) -> HandlerResult {
@@ -62,7 +62,7 @@ async fn ranges(log: &ShardLog, lost_chunks: Vec<Range<Offset>>) -> Vec<DamagedR
     ranges.extend(damage.corrupt.into_iter().map(|offsets| range(CORRUPT, offsets)));
     if damage.is_incomplete {
         let salvaged = log.first_salvaged_offset().await.ok().flatten();
-        ranges.push(range(LOST_END, log.offsets().log_end_offset..salvaged.unwrap_or(Offset(-1))));
+        ranges.push(range(LOST_TAIL, log.offsets().log_end_offset..salvaged.unwrap_or(Offset(-1))));
     }
     ranges
 }

@@ -34,8 +34,8 @@ pub(crate) async fn handle(call: Call) -> HandlerResult {
     };
     let may_describe = |owner: &Principal| match owner.aliases() {
         [] => call.is_visible(Operation::DescribeTokens, ResourceType::User, owner.as_str()),
-        _ => call.with_authorizer(|authority| {
-            authority
+        _ => call.with_authorizer(|authorizer| {
+            authorizer
                 .access_rights()
                 .is_none_or(|rights| rights.allows_on_user(Operation::DescribeTokens, owner))
         }),

@@ -50,7 +50,7 @@ pub(crate) async fn handle_raw(
 ) -> DispatchOutcome {
     match login::step(&shard, &connection, &message).await {
         // GSSAPI ends with the client's message.
-        Ok(_) if connection.login.borrow().mechanism == Some(kafka_kerberos::NAME) => {
+        Ok(_) if connection.auth_state.borrow().mechanism == Some(kafka_kerberos::NAME) => {
             DispatchOutcome::NoResponse
         }
         Ok(reply) => {

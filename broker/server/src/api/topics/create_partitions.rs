@@ -41,7 +41,7 @@ pub(crate) async fn handle(call: Call) -> HandlerResult {
             .extend(rejected.map(|command| result(command.topic, error, Some(error.message().to_owned()))));
     }
     response.results.splice(..0, create(&call, commands, request.validate_only).await);
-    complete(&call, &mut response, denied);
+    amend_response(&call, &mut response, denied);
     call.respond(&response)
 }
 
@@ -54,7 +54,7 @@ pub(crate) fn take_denied(call: &Call, request: &mut CreatePartitionsRequest<'_>
 }
 
 /// Adds the errors of denied topics.
-pub(crate) fn complete(_: &Call, response: &mut CreatePartitionsResponse<'_>, denied: Vec<String>) {
+pub(crate) fn amend_response(_: &Call, response: &mut CreatePartitionsResponse<'_>, denied: Vec<String>) {
     for name in denied {
         response.results.push(result(name, ErrorCode::TOPIC_AUTHORIZATION_FAILED, None));
     }

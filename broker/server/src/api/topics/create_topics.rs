@@ -49,7 +49,7 @@ pub(crate) async fn handle(call: Call) -> HandlerResult {
         );
     }
     response.topics.splice(..0, create(&call, topics, request.validate_only).await);
-    complete(&call, &mut response, denied);
+    amend_response(&call, &mut response, denied);
     call.respond(&response)
 }
 
@@ -66,7 +66,7 @@ pub(crate) fn take_denied(call: &Call, request: &mut CreateTopicsRequest<'_>) ->
 }
 
 /// Hides the configs that the client may not describe, and adds the errors of denied topics.
-pub(crate) fn complete(call: &Call, response: &mut CreateTopicsResponse<'_>, denied: Vec<String>) {
+pub(crate) fn amend_response(call: &Call, response: &mut CreateTopicsResponse<'_>, denied: Vec<String>) {
     let error = ErrorCode::TOPIC_AUTHORIZATION_FAILED;
     for result in &mut response.topics {
         if result.error_code == 0

@@ -103,7 +103,7 @@ pub(crate) fn take_denied(
 }
 
 /// Adds the errors of denied topics to the controller's response.
-pub(crate) fn complete(
+pub(crate) fn amend_response(
     _: &Call,
     response: &mut DeleteTopicsResponse<'_>,
     denied: Vec<DeletableTopicResult<'static>>,
@@ -124,8 +124,8 @@ fn authorize(
         TopicSelector::Name(name) => name.as_str(),
         TopicSelector::Id(id) => match image.topic_by_id(*id) {
             Some(topic) => &topic.name,
-            None if call.with_authorizer(|authority| {
-                authority.allows_unaudited(Operation::Delete, ResourceType::Cluster, CLUSTER_NAME)
+            None if call.with_authorizer(|authorizer| {
+                authorizer.allows_unaudited(Operation::Delete, ResourceType::Cluster, CLUSTER_NAME)
             }) =>
             {
                 return Ok(());
@@ -172,8 +172,8 @@ fn find<'i>(image: &'i MetadataImage, selector: &TopicSelector) -> Option<&'i To
 }
 
 fn is_super_user(call: &Call) -> bool {
-    call.with_authorizer(|authority| {
-        authority.rules.is_some_and(|rules| rules.is_super_user(&call.session.principal))
+    call.with_authorizer(|authorizer| {
+        authorizer.rules.is_some_and(|rules| rules.is_super_user(&call.session.principal))
     })
 }
 

@@ -41,9 +41,10 @@ pub(crate) async fn handle(call: Call) -> HandlerResult {
         Err(error) => return reject(error.code(), &error.to_string()),
     };
     // A request for all partitions omits those that need no election from the response.
-    let reports_all = request.topic_partitions.is_some();
-    let is_reported =
-        |outcome: &Result<(), CoordError>| reports_all || *outcome != Err(CoordError::ElectionNotNeeded);
+    let has_explicit_partitions = request.topic_partitions.is_some();
+    let is_reported = |outcome: &Result<(), CoordError>| {
+        has_explicit_partitions || *outcome != Err(CoordError::ElectionNotNeeded)
+    };
     let mut results: Vec<ReplicaElectionResult<'_>> = Vec::new();
     for ((topic, partition), outcome) in partitions.iter().zip(outcomes) {
         if results.last().is_none_or(|last| last.topic != *topic) {

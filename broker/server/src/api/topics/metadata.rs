@@ -47,7 +47,7 @@ pub(crate) async fn handle(call: Call) -> HandlerResult {
     let mut failures = HashMap::new();
     let mut missing = missing_topics(&call.shard.image(), &request);
     if call.shard.config().auto_create_topics_enable && !missing.is_empty() {
-        missing.retain(|topic| match may_create(&call, &topic.name) {
+        missing.retain(|topic| match authorize_auto_creation(&call, &topic.name) {
             Ok(()) => true,
             Err(denied) => {
                 failures.insert(topic.name.clone(), denied);
@@ -81,7 +81,7 @@ pub(crate) async fn handle(call: Call) -> HandlerResult {
 }
 
 /// Auto-creation requires DESCRIBE on the topic, and CREATE on the topic or the cluster.
-fn may_create(call: &Call, topic: &str) -> Result<(), ErrorCode> {
+fn authorize_auto_creation(call: &Call, topic: &str) -> Result<(), ErrorCode> {
     call.authorize(Operation::Describe, ResourceType::Topic, topic)?;
     match call.is_visible(Operation::Create, ResourceType::Cluster, CLUSTER_NAME) {
         true => Ok(()),

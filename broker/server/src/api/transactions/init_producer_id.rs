@@ -35,7 +35,7 @@ pub(crate) async fn handle(call: Call) -> HandlerResult {
                 spare_producer_id: None,
             };
             let principal = call
-                .with_authorizer(|authority| authority.rules.is_some())
+                .with_authorizer(|authorizer| authorizer.rules.is_some())
                 .then_some(&call.session.principal);
             transactions::request::request_as(&call.shard, principal, transactional_id, init).await
         }
@@ -56,7 +56,7 @@ fn authorize(call: &Call, request: &InitProducerIdRequest<'_>) -> Result<(), Err
     match request.transactional_id.as_deref() {
         Some(id) => call.authorize(Operation::Write, ResourceType::TransactionalId, id),
         None if call
-            .with_authorizer(|authority| authority.allows_any(Operation::Write, ResourceType::Topic)) =>
+            .with_authorizer(|authorizer| authorizer.allows_any(Operation::Write, ResourceType::Topic)) =>
         {
             Ok(())
         }

@@ -77,7 +77,7 @@ pub(crate) async fn handle(mut call: Call) -> HandlerResult {
             false => ErrorCode::INVALID_TXN_STATE,
         },
     });
-    let rules = AppendOptions {
+    let options = AppendOptions {
         allow_zstd: call.version >= FIRST_VERSION_WITH_ZSTD,
         wait_until_durable,
         acks_all: request.acks == -1,
@@ -85,7 +85,7 @@ pub(crate) async fn handle(mut call: Call) -> HandlerResult {
         transaction_version: if call.version >= FIRST_VERSION_THAT_ADDS_PARTITIONS { 2 } else { 0 },
     };
     let (routed, names) = route(&call, &request);
-    let pending = append(&call, routed, rules, client);
+    let pending = append(&call, routed, options, client);
     conversion.iter_mut().for_each(old_produce::ConvertedRequest::release_order_guard);
     let mut response = response_without_results(&request);
     response.throttle_time_ms = call.charge(QuotaKey::ProducerByteRate, call.frame_bytes() as f64);
@@ -139,16 +139,16 @@ fn reject_all(call: &Call, request: &ProduceRequest<'_>, failure: AppendFailure)
 fn append(
     call: &Call,
     routed: Few<RoutedAppend>,
-    rules: AppendOptions,
+    options: AppendOptions,
     client: Option<TransactionalClient>,
 ) -> impl Future<Output = Few<AppendResult>> + use<> {
     match sole_owner(&routed) {
         Some(owner) => {
             let appends =
                 routed.into_iter().filter_map(|routed| routed.ok().map(|(_, append)| append)).collect();
-            Either::Left(append_on(call, owner, appends, rules, client))
+            Either::Left(append_on(call, owner, appends, options, client))
         }
-        None => Either::Right(append_by_owner(call, routed, rules, client)),
+        None => Either::Right(append_by_owner(call, routed, options, client)),
     }
 }
 
@@ -163,7 +163,7 @@ fn sole_owner(routed: &[RoutedAppend]) -> Option<ShardId> {
 fn append_by_owner(
     call: &Call,
     routed: Few<RoutedAppend>,
-    rules: AppendOptions,
+    options: AppendOptions,
     client: Option<TransactionalClient>,
 ) -> impl Future<Output = Few<AppendResult>> + use<> {
     let mut results = Few::with_capacity(routed.len());
@@ -180,7 +180,7 @@ fn append_by_owner(
     }
     let calls = partitions::group_by_owner(appends).into_iter().map(|(owner, group)| {
         let (positions, appends): (Vec<usize>, Few<PartitionAppend>) = group.into_iter().unzip();
-        let pending = append_on(call, owner, appends, rules, client.clone());
+        let pending = append_on(call, owner, appends, options, client.clone());
         async move { (positions, pending.await) }
     });
     // Collecting starts all appends now, rather than when they are awaited.
@@ -200,13 +200,14 @@ fn append_on(
     call: &Call,
     owner: ShardId,
     appends: Few<PartitionAppend>,
-    rules: AppendOptions,
+    options: AppendOptions,
     client: Option<TransactionalClient>,
 ) -> impl Future<Output = Few<AppendResult>> + use<> {
     call.record_affinity(owner);
     let mesh = &call.shard.mesh;
-    let append =
-        move |shard: &Rc<Shard>| super::validated_append::append_all(shard, appends, rules, client.as_ref());
+    let append = move |shard: &Rc<Shard>| {
+        super::validated_append::append_all(shard, appends, options, client.as_ref())
+    };
     if owner == call.shard.id {
         // `append_all` fixes the order before it returns, so the mesh's eager poll is not needed.
         mesh.record_local_call();

@@ -32,21 +32,21 @@ type RegistryCheck = LocalBoxFuture<'static, Result<(), AppendFailure>>;
 pub(crate) fn append_all(
     shard: &Rc<Shard>,
     mut appends: Few<PartitionAppend>,
-    rules: AppendOptions,
+    options: AppendOptions,
     client: Option<&TransactionalClient>,
 ) -> impl Future<Output = Results> + use<> {
     let mut checks = BTreeMap::new();
     for (index, append) in appends.iter_mut().enumerate() {
-        if let Some(check) = validate(shard, append, rules) {
+        if let Some(check) = validate(shard, append, options) {
             checks.insert(index, check);
         }
     }
     if checks.is_empty() && shard.schemas.waiting.borrow().is_empty() {
-        return start_appends(shard, appends, rules, client);
+        return start_appends(shard, appends, options, client);
     }
     let pending = appends.into_iter().enumerate();
     let pending: Vec<_> = pending
-        .map(|(index, append)| append_one(shard, append, checks.remove(&index), rules, client))
+        .map(|(index, append)| append_one(shard, append, checks.remove(&index), options, client))
         .collect();
     Either::Left(join_all(pending).map(|results| results.into_iter().flatten().collect()).boxed_local())
 }
@@ -54,12 +54,14 @@ pub(crate) fn append_all(
 fn start_appends(
     shard: &Rc<Shard>,
     appends: Few<PartitionAppend>,
-    rules: AppendOptions,
+    options: AppendOptions,
     client: Option<&TransactionalClient>,
 ) -> Either<LocalBoxFuture<'static, Results>, impl Future<Output = Results> + use<>> {
     match client {
-        Some(client) => Either::Left(transactional::append_all(shard, client, appends, rules).boxed_local()),
-        None => Either::Right(append::append_all(shard, appends, rules)),
+        Some(client) => {
+            Either::Left(transactional::append_all(shard, client, appends, options).boxed_local())
+        }
+        None => Either::Right(append::append_all(shard, appends, options)),
     }
 }
 
@@ -68,13 +70,13 @@ fn append_one(
     shard: &Rc<Shard>,
     mut append: PartitionAppend,
     check: Option<RegistryCheck>,
-    rules: AppendOptions,
+    options: AppendOptions,
     client: Option<&TransactionalClient>,
 ) -> impl Future<Output = Results> + use<> {
     let key =
         (append.id, BatchView::parse(&append.records).map_or(NO_PRODUCER_ID, |batch| batch.producer_id()));
     if check.is_none() && !shard.schemas.waiting.borrow().contains_key(&key) {
-        return start_appends(shard, Few::one(append), rules, client);
+        return start_appends(shard, Few::one(append), options, client);
     }
     let ((order_guard, next), (sender, receiver)) = (oneshot::channel(), oneshot::channel());
     let previous = shard.schemas.waiting.borrow_mut().insert(key, next);
@@ -89,7 +91,7 @@ fn append_one(
         if let Some(previous) = previous {
             drop(previous.await);
         }
-        drop(sender.send(start_appends(&shard, Few::one(append), rules, client.as_ref())));
+        drop(sender.send(start_appends(&shard, Few::one(append), options, client.as_ref())));
         drop(order_guard);
         let mut waiting = shard.schemas.waiting.borrow_mut();
         if waiting.get_mut(&key).is_some_and(|last| last.try_recv() == Err(TryRecvError::Closed)) {
@@ -101,12 +103,16 @@ fn append_one(
 
 /// Stores the result of local validation in `append.validation`. Returns the pending registry check, if one
 /// is needed.
-fn validate(shard: &Rc<Shard>, append: &mut PartitionAppend, rules: AppendOptions) -> Option<RegistryCheck> {
+fn validate(
+    shard: &Rc<Shard>,
+    append: &mut PartitionAppend,
+    options: AppendOptions,
+) -> Option<RegistryCheck> {
     let image = shard.image();
     let topic = image.topic_by_id(append.id.topic_id)?;
     let validation = SchemaValidation::from_configs(&topic.configs)?;
     let mut ids = SchemaIds::new(validation.strategies.map(|strategy| strategy.is_some()));
-    let verdict = append::prevalidate(&**shard, append, rules, &mut ids);
+    let verdict = append::prevalidate(&**shard, append, options, &mut ids);
     let (topic_id, now_ms, accepted) = (append.id.topic_id, monotonic_ms(), shard.schemas.accepted.borrow());
     let is_accepted =
         |id: &_| accepted.get(&(topic_id, validation, *id)).is_some_and(|until_ms| now_ms < *until_ms);

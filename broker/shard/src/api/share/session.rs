@@ -5,7 +5,7 @@ use std::pin::pin;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use broker_engine::node::share_sessions::{CLOSE, Holder, Session, SessionKey};
+use broker_engine::node::share_sessions::{FINAL_EPOCH, Holder, Session, SessionKey};
 use broker_engine::share::acknowledge;
 use broker_runtime::join_all;
 use broker_runtime::placement::ShardId;
@@ -100,7 +100,7 @@ pub(super) fn acknowledge(
             }
         }
     }));
-    if epoch == CLOSE {
+    if epoch == FINAL_EPOCH {
         release_all(&call.shard, &session.holder);
     }
     outcomes

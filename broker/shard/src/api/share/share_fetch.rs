@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use broker_engine::data::partitions::{self, ByOwner, LeaderPartition, TopicName};
-use broker_engine::node::share_sessions::{OPEN, Session};
+use broker_engine::node::share_sessions::{INITIAL_EPOCH, Session};
 use broker_engine::share::fetch::{self, Delivery, ShareFetch};
 use broker_runtime as runtime;
 use coord::security::quotas::QuotaKey;
@@ -109,7 +109,7 @@ fn begin_session(call: &Call, request: &ShareFetchRequest<'_>) -> Result<Session
         request.member_id.as_deref(),
         requested_partitions(request).count() + forgotten.clone().count(),
     )?;
-    let is_opening = request.share_session_epoch == OPEN;
+    let is_opening = request.share_session_epoch == INITIAL_EPOCH;
     if is_opening
         && requested_partitions(request).any(|(_, partition)| !partition.acknowledgement_batches.is_empty())
         || request.is_renew_ack

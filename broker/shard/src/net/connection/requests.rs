@@ -159,7 +159,7 @@ impl Driver {
         });
         let outcome = outcome.and_then(|decrypted| {
             if was_handshaking && let Some(certificate) = tls.certificate() {
-                self.connection.login.borrow_mut().record_certificate(certificate)?;
+                self.connection.auth_state.borrow_mut().record_certificate(certificate)?;
             }
             Ok(decrypted)
         });
@@ -233,7 +233,7 @@ impl Driver {
         self.last_frame_was_large = frame.len() >= LARGE_FRAME_BYTES;
         let api_key = i16::from_be_bytes([frame[0], frame[1]]);
         let received_at = Instant::now();
-        let in_flight = self.net.pulse.begin_work();
+        let in_flight = self.net.progress_signal.begin_work();
         let mut future = (self.net.services.dispatch)(&self.connection, frame);
         let state = match future.as_mut().poll(&mut Context::from_waker(&self.connection.waker)) {
             Poll::Ready(outcome) => {

@@ -71,35 +71,35 @@ async fn dial(from: &Node, address: &HostPort) -> Result<(), LinkError> {
 
 #[test]
 fn a_broken_tls_handshake_never_downgrades_a_link_to_a_node_that_supports_encryption() {
-    on_executor(|pulse| async move {
-        let (one, two) = (Node::new(1, SECRET, &pulse), Node::new(2, SECRET, &pulse));
-        let stalled = dial(&one, &proxy(&two, Fault::StallsTls)).await;
+    on_executor(|signal| async move {
+        let (first, second) = (Node::new(1, SECRET, &signal), Node::new(2, SECRET, &signal));
+        let stalled = dial(&first, &proxy(&second, Fault::StallsTls)).await;
         assert!(matches!(stalled, Err(LinkError::TimedOut)), "{stalled:?}");
-        let closed = dial(&one, &proxy(&two, Fault::ClosesTls)).await;
+        let closed = dial(&first, &proxy(&second, Fault::ClosesTls)).await;
         assert!(matches!(closed, Err(LinkError::Downgrade(_))), "{closed:?}");
-        assert_eq!(two.cluster.counters.accepted.get(), 0);
-        dial(&one, &proxy(&two, Fault::None)).await.expect("an encrypted link");
+        assert_eq!(second.cluster.counters.accepted.get(), 0);
+        dial(&first, &proxy(&second, Fault::None)).await.expect("an encrypted link");
     });
 }
 
 #[test]
 fn a_node_that_has_disabled_tls_is_still_reachable() {
-    on_executor(|pulse| async move {
-        let (one, before) = (Node::new(1, SECRET, &pulse), Node::new(2, SECRET, &pulse));
-        dial(&one, &proxy(&before, Fault::None)).await.expect("an encrypted link");
-        let after = Node::with_tls(2, 0, SECRET, ClusterTls::Off, &pulse);
-        dial(&one, &proxy(&after, Fault::None)).await.expect("a plaintext link");
+    on_executor(|signal| async move {
+        let (first, before) = (Node::new(1, SECRET, &signal), Node::new(2, SECRET, &signal));
+        dial(&first, &proxy(&before, Fault::None)).await.expect("an encrypted link");
+        let after = Node::with_tls(2, 0, SECRET, ClusterTls::Off, &signal);
+        dial(&first, &proxy(&after, Fault::None)).await.expect("a plaintext link");
     });
 }
 
 #[test]
 fn a_node_of_an_earlier_release_gets_plaintext_unless_it_has_used_tls_before() {
-    on_executor(|pulse| async move {
-        let one = Node::new(1, SECRET, &pulse);
-        dial(&one, &earlier_release()).await.expect("a plaintext link");
-        let two = Node::with_tls(2, 0, SECRET, ClusterTls::Required, &pulse);
-        two.dial(&one, 1, Purpose::Replication).await.expect("an encrypted link");
-        let result = dial(&one, &earlier_release()).await;
+    on_executor(|signal| async move {
+        let first = Node::new(1, SECRET, &signal);
+        dial(&first, &earlier_release()).await.expect("a plaintext link");
+        let second = Node::with_tls(2, 0, SECRET, ClusterTls::Required, &signal);
+        second.dial(&first, 1, Purpose::Replication).await.expect("an encrypted link");
+        let result = dial(&first, &earlier_release()).await;
         assert!(matches!(result, Err(LinkError::Downgrade(_))), "{result:?}");
     });
 }

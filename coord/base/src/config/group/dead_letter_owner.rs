@@ -11,7 +11,7 @@ use std::fmt;
 use std::net::IpAddr;
 
 use crate::security::acl::CLUSTER_NAME;
-use crate::security::{AccessRights, Acls, Operation, Principal, Requester, ResourceType, Rules};
+use crate::security::{AccessRights, Acls, AuthorizerConfig, Operation, Principal, Requester, ResourceType};
 
 /// The group config that stores the owner, from format version 3. Clients can neither see nor set it. Without
 /// it, dead letters need no permissions.
@@ -51,7 +51,7 @@ impl DeadLetterOwner {
     pub fn missing_permission<'t>(
         &self,
         acls: &Acls,
-        rules: &Rules,
+        rules: &AuthorizerConfig,
         source: &'t str,
         target: &'t str,
         target_exists: bool,
@@ -92,7 +92,7 @@ mod tests {
 
     #[test]
     fn a_copy_needs_the_permissions_of_a_consumer_and_a_producer() {
-        let (mut acls, rules, ann) = (Acls::default(), Rules::default(), owner(&["ann"]));
+        let (mut acls, rules, ann) = (Acls::default(), AuthorizerConfig::default(), owner(&["ann"]));
         for (operation, topic) in
             [(Operation::Read, "t"), (Operation::Write, "dlq"), (Operation::Create, "dlq")]
         {

@@ -49,11 +49,11 @@ pub struct ShareConfig {
     /// `share.isolation.level`
     pub is_read_committed: bool,
     /// `share.record.lock.duration.ms`
-    pub lock_ms: i32,
+    pub lock_duration_ms: i32,
     /// `share.delivery.count.limit`
     pub delivery_limit: i16,
     /// `share.partition.max.record.locks`
-    pub max_unfinished: i64,
+    pub max_in_flight: i64,
     /// `share.renew.acknowledge.enable`
     pub may_renew: bool,
     /// `share.paused`
@@ -87,12 +87,12 @@ impl ShareConfig {
         ShareConfig {
             offset_reset: OffsetReset::parse(text(OFFSET_RESET)).unwrap_or(OffsetReset::Latest),
             is_read_committed: text("share.isolation.level") == "read_committed",
-            lock_ms: overrides.bounded_value("share.record.lock.duration.ms", broker),
+            lock_duration_ms: overrides.bounded_value("share.record.lock.duration.ms", broker),
             delivery_limit: overrides
                 .bounded_value("share.delivery.count.limit", broker)
                 .try_into()
                 .unwrap_or(i16::MAX),
-            max_unfinished: overrides.bounded_value("share.partition.max.record.locks", broker).into(),
+            max_in_flight: overrides.bounded_value("share.partition.max.record.locks", broker).into(),
             may_renew: !configs.contains_key(RENEW) || is_true(configs, RENEW),
             is_paused: is_true(configs, "share.paused"),
             backoff_ms: number("share.retry.backoff.ms"),
@@ -116,7 +116,7 @@ impl ShareConfig {
 /// The checks that the table of group configs cannot express.
 pub(crate) fn validate(configs: &BTreeMap<String, String>, broker: &GroupConfig) -> Result<(), CoordError> {
     let config = ShareConfig::from_configs(configs, broker);
-    let problem = if let Some(value) =
+    let message = if let Some(value) =
         configs.get(OFFSET_RESET).filter(|value| OffsetReset::parse(value).is_none())
     {
         format!(
@@ -134,7 +134,7 @@ pub(crate) fn validate(configs: &BTreeMap<String, String>, broker: &GroupConfig)
     } else {
         return Ok(());
     };
-    Err(CoordError::InvalidConfig(problem))
+    Err(CoordError::InvalidConfig(message))
 }
 
 #[cfg(test)]

@@ -8,7 +8,7 @@ fn instance(instance: &str) -> Join<'_> {
 }
 
 /// Creates a stable group of the static members `a` (the leader) and `b`, and returns their member ids.
-fn stable(harness: &mut Harness) -> [String; 2] {
+fn stable_static_group(harness: &mut Harness) -> [String; 2] {
     let tokens = ["a", "b"].map(|name| harness.join(&instance(name)));
     harness.advance(6_000);
     let ids = tokens.map(|token| harness.join_response(token).member_id.to_string());
@@ -21,14 +21,14 @@ fn stable(harness: &mut Harness) -> [String; 2] {
 #[test]
 fn a_static_member_joins_in_one_request_and_its_id_starts_with_its_instance_id() {
     let mut harness = Harness::new();
-    let ids = stable(&mut harness);
+    let ids = stable_static_group(&mut harness);
     assert!(ids[0].starts_with("a-") && ids[1].starts_with("b-"));
 }
 
 #[test]
 fn a_static_member_rejoins_without_a_rebalance() {
     let mut harness = Harness::new();
-    let [leader, old_id] = stable(&mut harness);
+    let [leader, old_id] = stable_static_group(&mut harness);
     let reply = harness.join_now(&instance("b"));
     assert_eq!((code(reply.error_code), reply.generation_id), (ErrorCode::NONE, 1));
     assert!(reply.member_id != old_id && reply.leader == leader && !reply.skip_assignment);
@@ -45,7 +45,7 @@ fn a_static_member_rejoins_without_a_rebalance() {
 #[test]
 fn a_rejoining_static_leader_receives_skip_assignment() {
     let mut harness = Harness::new();
-    let [_, follower] = stable(&mut harness);
+    let [_, follower] = stable_static_group(&mut harness);
     let reply = harness.join_now(&instance("a"));
     assert!(reply.skip_assignment && reply.leader == reply.member_id);
     let member_ids: Vec<&str> = reply.members.iter().map(|member| &*member.member_id).collect();
@@ -59,7 +59,7 @@ fn a_rejoining_static_leader_receives_skip_assignment() {
 #[test]
 fn before_version_9_a_rejoining_static_leader_receives_the_old_leader_id() {
     let mut harness = Harness::new();
-    let [old_id, _] = stable(&mut harness);
+    let [old_id, _] = stable_static_group(&mut harness);
     let reply = harness.join_now(&Join { version: 8, ..instance("a") });
     assert!(reply.leader == old_id && reply.members.is_empty() && !reply.skip_assignment);
     assert_eq!(harness.classic(GROUP).leader_id(), Some(&*reply.member_id));
@@ -82,7 +82,7 @@ fn a_static_rejoin_that_changes_the_selected_protocol_triggers_a_rebalance() {
 #[test]
 fn the_new_metadata_of_a_rejoining_static_member_is_persisted() {
     let mut harness = Harness::new();
-    stable(&mut harness);
+    stable_static_group(&mut harness);
     let protocols = vec![("range", subscription(&["another"]))];
     let reply = harness.join_now(&Join { protocols, session_timeout_ms: 20_000, ..instance("b") });
     for harness in [&harness, &harness.reloaded()] {
@@ -122,7 +122,7 @@ fn a_static_rejoin_between_join_and_sync_triggers_another_rebalance() {
 #[test]
 fn a_static_member_with_a_mismatched_member_id_is_fenced() {
     let mut harness = Harness::new();
-    let [a, _] = stable(&mut harness);
+    let [a, _] = stable_static_group(&mut harness);
     let reply = harness.join_now(&Join { member_id: &a, ..instance("b") });
     assert_eq!(code(reply.error_code), ErrorCode::FENCED_INSTANCE_ID);
     let reply = harness.join_now(&Join { member_id: &a, ..instance("unknown-instance") });
@@ -132,7 +132,7 @@ fn a_static_member_with_a_mismatched_member_id_is_fenced() {
 #[test]
 fn a_static_member_may_rejoin_within_its_session_timeout() {
     let mut harness = Harness::new();
-    let [a, _] = stable(&mut harness);
+    let [a, _] = stable_static_group(&mut harness);
     harness.advance(9_999);
     assert_eq!(harness.heartbeat_as(&a, 1, Some("a")), ErrorCode::NONE);
     assert_eq!(harness.join_now(&instance("b")).generation_id, 1);
@@ -180,7 +180,7 @@ fn no_generation_starts_until_a_static_member_rejoins() {
 #[test]
 fn an_administrator_removes_a_static_member_by_instance_id() {
     let mut harness = Harness::new();
-    let [_, b] = stable(&mut harness);
+    let [_, b] = stable_static_group(&mut harness);
     let reply = harness.leave(&[("", Some("b"))]);
     assert_eq!(code(reply.members[0].error_code), ErrorCode::NONE);
     assert_eq!(harness.heartbeat_as(&b, 1, Some("b")), ErrorCode::UNKNOWN_MEMBER_ID);
@@ -191,7 +191,7 @@ fn an_administrator_removes_a_static_member_by_instance_id() {
 #[test]
 fn a_replacement_that_cannot_be_appended_keeps_the_old_member() {
     let mut harness = Harness::new();
-    let [_, old_id] = stable(&mut harness);
+    let [_, old_id] = stable_static_group(&mut harness);
     harness.append_error = Some(ErrorCode::COORDINATOR_NOT_AVAILABLE);
     let reply = harness.join_now(&instance("b"));
     assert_eq!(code(reply.error_code), ErrorCode::COORDINATOR_NOT_AVAILABLE);

@@ -22,7 +22,8 @@ fn followers_wait_until_the_leader_has_assigned() {
     let ids = join_members(&mut harness, 2);
     let follower = harness.sync(&ids[1], &[]);
     assert!(harness.is_waiting(follower));
-    let leader = harness.sync(&ids[0], &[(&ids[0], "mine"), (&ids[1], "yours"), ("unknown-member", "unused")]);
+    let leader =
+        harness.sync(&ids[0], &[(&ids[0], "mine"), (&ids[1], "yours"), ("unknown-member", "unused")]);
     assert_eq!(&*harness.sync_response(leader).assignment, b"mine");
     assert_eq!(&*harness.sync_response(follower).assignment, b"yours");
     assert_eq!(harness.sync_response(follower).protocol_name.as_deref(), Some("range"));

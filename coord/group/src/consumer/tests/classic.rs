@@ -29,7 +29,7 @@ pub(super) struct JoinParams<'a> {
     pub(super) owned: Partitions,
 }
 
-impl Shell {
+impl Harness {
     fn take_reply<T>(
         &mut self,
         token: ReplyToken,

@@ -10,7 +10,7 @@ const ACCEPTED: (ErrorCode, ErrorCode) = (ErrorCode::NONE, ErrorCode::NONE);
 const STALE: (ErrorCode, ErrorCode) = (ErrorCode::STALE_MEMBER_EPOCH, ErrorCode::ILLEGAL_GENERATION);
 
 /// The errors of an OffsetCommit and of a TxnOffsetCommit for partition 0 of each topic.
-fn commit(shell: &mut Shell, member_id: &str, epoch: i32, topics: &[&str]) -> (ErrorCode, ErrorCode) {
+fn commit(harness: &mut Harness, member_id: &str, epoch: i32, topics: &[&str]) -> (ErrorCode, ErrorCode) {
     let topic = |name: &&str| OffsetCommitRequestTopic {
         name: name.to_string().into(),
         partitions: vec![OffsetCommitRequestPartition::default()],
@@ -23,8 +23,8 @@ fn commit(shell: &mut Shell, member_id: &str, epoch: i32, topics: &[&str]) -> (E
         topics: topics.iter().map(topic).collect(),
         ..Default::default()
     };
-    let context = shell.context(9);
-    let plain = shell.coordinator.offset_commit(&context, &request);
+    let context = harness.context(9);
+    let plain = harness.coordinator.offset_commit(&context, &request);
     let topic = |name: &&str| TxnOffsetCommitRequestTopic {
         name: name.to_string().into(),
         partitions: vec![TxnOffsetCommitRequestPartition::default()],
@@ -37,8 +37,8 @@ fn commit(shell: &mut Shell, member_id: &str, epoch: i32, topics: &[&str]) -> (E
         topics: topics.iter().map(topic).collect(),
         ..Default::default()
     };
-    let context = shell.context(5);
-    let transactional = shell.coordinator.txn_offset_commit(&context, &request);
+    let context = harness.context(5);
+    let transactional = harness.coordinator.txn_offset_commit(&context, &request);
     let code = |output: Output| {
         let code = ErrorCode(match &output.replies[0].1 {
             GroupReply::OffsetCommit(reply) => reply.topics[0].partitions[0].error_code,
@@ -51,26 +51,26 @@ fn commit(shell: &mut Shell, member_id: &str, epoch: i32, topics: &[&str]) -> (E
     (code(plain), code(transactional))
 }
 
-fn subscribe(shell: &mut Shell, member_id: &str, epoch: i32, topics: &[&str]) -> i32 {
+fn subscribe(harness: &mut Harness, member_id: &str, epoch: i32, topics: &[&str]) -> i32 {
     let request = ConsumerGroupHeartbeatRequest {
         subscribed_topic_names: join_request(member_id, topics).subscribed_topic_names,
         ..heartbeat_request(member_id, epoch)
     };
-    shell.send(1, &request).member_epoch
+    harness.send(1, &request).member_epoch
 }
 
 /// Member `a` at epoch 3, with `first` since epoch 1 and `second` since epoch 3. Member `b` has `other`.
-fn group_at_epoch_3() -> Shell {
-    let mut shell = Shell::new(GroupConfig::default(), &[("first", 1), ("second", 1), ("other", 1)]);
-    assert_eq!(shell.join("a", &["first"]).member_epoch, 1);
-    shell.join("b", &["other"]);
-    assert_eq!(subscribe(&mut shell, "a", 1, &["first", "second"]), 3);
-    shell
+fn group_at_epoch_3() -> Harness {
+    let mut harness = Harness::new(GroupConfig::default(), &[("first", 1), ("second", 1), ("other", 1)]);
+    assert_eq!(harness.join("a", &["first"]).member_epoch, 1);
+    harness.join("b", &["other"]);
+    assert_eq!(subscribe(&mut harness, "a", 1, &["first", "second"]), 3);
+    harness
 }
 
 #[test]
 fn an_older_epoch_commits_the_partitions_that_the_member_has_owned_since() {
-    let mut shell = group_at_epoch_3();
+    let mut harness = group_at_epoch_3();
     for _ in ["live", "reloaded"] {
         for (epoch, topics, expected) in [
             (1, &["first"][..], ACCEPTED),
@@ -82,29 +82,29 @@ fn an_older_epoch_commits_the_partitions_that_the_member_has_owned_since() {
             (2, &["other"], STALE),
             (2, &["unknown"], STALE),
         ] {
-            assert_eq!(commit(&mut shell, "a", epoch, topics), expected, "{topics:?} at epoch {epoch}");
+            assert_eq!(commit(&mut harness, "a", epoch, topics), expected, "{topics:?} at epoch {epoch}");
         }
-        shell.crash();
+        harness.crash();
     }
 }
 
 #[test]
 fn a_revoked_partition_fences_older_epochs_even_after_it_returns() {
-    let mut shell = group_at_epoch_3();
-    assert_eq!(subscribe(&mut shell, "a", 3, &["second"]), 3);
-    assert_eq!(commit(&mut shell, "a", 1, &["first"]), ACCEPTED, "the partition is pending revocation");
-    let second = shell.partitions("second", [0]);
-    assert_eq!(shell.heartbeat("a", 3, Some(&second)).member_epoch, 4);
-    assert_eq!(commit(&mut shell, "a", 3, &["first"]), STALE);
-    assert_eq!(subscribe(&mut shell, "a", 4, &["first", "second"]), 5);
-    assert_eq!(commit(&mut shell, "a", 4, &["first"]), STALE);
-    assert_eq!(commit(&mut shell, "a", 4, &["second"]), ACCEPTED);
+    let mut harness = group_at_epoch_3();
+    assert_eq!(subscribe(&mut harness, "a", 3, &["second"]), 3);
+    assert_eq!(commit(&mut harness, "a", 1, &["first"]), ACCEPTED, "the partition is pending revocation");
+    let second = harness.partitions("second", [0]);
+    assert_eq!(harness.heartbeat("a", 3, Some(&second)).member_epoch, 4);
+    assert_eq!(commit(&mut harness, "a", 3, &["first"]), STALE);
+    assert_eq!(subscribe(&mut harness, "a", 4, &["first", "second"]), 5);
+    assert_eq!(commit(&mut harness, "a", 4, &["first"]), STALE);
+    assert_eq!(commit(&mut harness, "a", 4, &["second"]), ACCEPTED);
 }
 
 #[test]
 fn records_without_assignment_epochs_allow_only_the_member_epoch_and_later_ones() {
-    let mut shell = group_at_epoch_3();
-    for (key, value) in &mut shell.log {
+    let mut harness = group_at_epoch_3();
+    for (key, value) in &mut harness.log {
         let mut record = GroupRecord::decode(key, value.as_deref()).expect("a record");
         if let GroupRecord::ConsumerGroupCurrentMemberAssignment(_, Some(current)) = &mut record {
             current.assigned_partitions.iter_mut().for_each(|topic| topic.assignment_epochs = None);
@@ -112,15 +112,15 @@ fn records_without_assignment_epochs_allow_only_the_member_epoch_and_later_ones(
         let stripped = record.encode().expect("a record").1;
         *value = stripped;
     }
-    shell.crash();
-    assert_eq!(commit(&mut shell, "a", 2, &["first"]), STALE);
-    shell.join("c", &["other"]);
-    assert_eq!(shell.heartbeat("a", 3, None).member_epoch, 4);
-    assert_eq!(commit(&mut shell, "a", 3, &["first", "second"]), ACCEPTED);
+    harness.crash();
+    assert_eq!(commit(&mut harness, "a", 2, &["first"]), STALE);
+    harness.join("c", &["other"]);
+    assert_eq!(harness.heartbeat("a", 3, None).member_epoch, 4);
+    assert_eq!(commit(&mut harness, "a", 3, &["first", "second"]), ACCEPTED);
 }
 
 #[test]
 fn only_a_transaction_may_commit_to_an_active_group_without_naming_a_member() {
-    let mut shell = group_at_epoch_3();
-    assert_eq!(commit(&mut shell, "", -1, &["first"]), (ErrorCode::UNKNOWN_MEMBER_ID, ErrorCode::NONE));
+    let mut harness = group_at_epoch_3();
+    assert_eq!(commit(&mut harness, "", -1, &["first"]), (ErrorCode::UNKNOWN_MEMBER_ID, ErrorCode::NONE));
 }

@@ -10,9 +10,9 @@ use super::*;
 use crate::GroupType;
 use crate::classic::ClassicGroupState;
 
-fn shell() -> Shell {
+fn harness() -> Harness {
     let config = GroupConfig { group_initial_rebalance_delay_ms: 0, ..GroupConfig::default() };
-    Shell::new(config, &[("foo", 4)])
+    Harness::new(config, &[("foo", 4)])
 }
 
 /// The JoinGroup parameters of an eager member.
@@ -20,7 +20,7 @@ fn eager(member_id: &str) -> JoinParams<'_> {
     JoinParams { member_id, topics: &["foo"], ..JoinParams::default() }
 }
 
-impl Shell {
+impl Harness {
     fn group_type(&self) -> GroupType {
         self.coordinator.group(GROUP).expect("a group").group_type()
     }
@@ -39,66 +39,70 @@ impl Shell {
 
 #[test]
 fn a_classic_group_is_upgraded_when_the_first_consumer_protocol_member_joins() {
-    let mut shell = shell();
-    let (classic, generation) = shell.classic_group();
-    let new = shell.join("new", &["foo"]);
-    assert_eq!(shell.group_type(), GroupType::Consumer);
+    let mut harness = harness();
+    let (classic, generation) = harness.classic_group();
+    let new = harness.join("new", &["foo"]);
+    assert_eq!(harness.group_type(), GroupType::Consumer);
     assert_eq!((new.member_epoch, assigned(&new)), (generation + 1, Some(Partitions::default())));
     // The classic member keeps its partitions until it rejoins.
-    assert_eq!(shell.group().members()[classic.as_str()].current.assigned, shell.partitions("foo", 0..4));
-    assert_eq!(shell.classic_heartbeat(&classic, generation), ErrorCode::REBALANCE_IN_PROGRESS);
+    assert_eq!(harness.group().members()[classic.as_str()].current.assigned, harness.partitions("foo", 0..4));
+    assert_eq!(harness.classic_heartbeat(&classic, generation), ErrorCode::REBALANCE_IN_PROGRESS);
     // An eager member revokes all partitions before it joins, and gets its share in the next generation.
-    let token = shell.classic_join(&eager(&classic));
-    let joined = shell.take_join_response(token).expect("an immediate response");
+    let token = harness.classic_join(&eager(&classic));
+    let joined = harness.take_join_response(token).expect("an immediate response");
     assert_eq!((joined.error_code, joined.generation_id), (0, generation + 1));
-    let sync_response = shell.classic_sync(&joined, &[]);
-    let owned = shell.assigned_partitions(&sync_response);
+    let sync_response = harness.classic_sync(&joined, &[]);
+    let owned = harness.assigned_partitions(&sync_response);
     assert_eq!(owned.len(), 2);
-    let new = assigned(&shell.heartbeat("new", generation + 1, None)).expect("partitions are free");
-    assert_eq!(new.union(&owned), shell.partitions("foo", 0..4));
-    assert_eq!(shell.group().state(), ConsumerGroupState::Stable);
-    assert_eq!(shell.classic_heartbeat(&classic, generation + 1), ErrorCode::NONE);
-    let described = shell.coordinator.consumer_group_describe(&[GROUP.into()]);
+    let new = assigned(&harness.heartbeat("new", generation + 1, None)).expect("partitions are free");
+    assert_eq!(new.union(&owned), harness.partitions("foo", 0..4));
+    assert_eq!(harness.group().state(), ConsumerGroupState::Stable);
+    assert_eq!(harness.classic_heartbeat(&classic, generation + 1), ErrorCode::NONE);
+    let described = harness.coordinator.consumer_group_describe(&[GROUP.into()]);
     assert_eq!(described[0].members.iter().map(|member| member.member_type).sum::<i8>(), 1);
 }
 
 #[test]
 fn a_group_is_downgraded_when_the_last_consumer_protocol_member_leaves() {
-    let mut shell = shell();
-    let (classic, generation) = shell.classic_group();
-    shell.join("new", &["foo"]);
-    let token = shell.classic_join(&eager(&classic));
-    let joined = shell.take_join_response(token).unwrap();
-    shell.classic_sync(&joined, &[]);
-    shell.heartbeat("new", generation + 1, None);
-    shell.heartbeat("new", -1, None);
-    assert_eq!(shell.group_type(), GroupType::Classic);
-    let Some(Group::Classic(group)) = shell.coordinator.group(GROUP) else { panic!("expected a classic group") };
+    let mut harness = harness();
+    let (classic, generation) = harness.classic_group();
+    harness.join("new", &["foo"]);
+    let token = harness.classic_join(&eager(&classic));
+    let joined = harness.take_join_response(token).unwrap();
+    harness.classic_sync(&joined, &[]);
+    harness.heartbeat("new", generation + 1, None);
+    harness.heartbeat("new", -1, None);
+    assert_eq!(harness.group_type(), GroupType::Classic);
+    let Some(Group::Classic(group)) = harness.coordinator.group(GROUP) else {
+        panic!("expected a classic group")
+    };
     assert_eq!(group.generation_id(), generation + 1);
-    shell.advance(1);
-    let Some(Group::Classic(group)) = shell.coordinator.group(GROUP) else { panic!("expected a classic group") };
+    harness.advance(1);
+    let Some(Group::Classic(group)) = harness.coordinator.group(GROUP) else {
+        panic!("expected a classic group")
+    };
     assert_eq!(group.state(), ClassicGroupState::PreparingRebalance);
-    assert_eq!(shell.classic_heartbeat(&classic, generation + 1), ErrorCode::REBALANCE_IN_PROGRESS);
-    let token = shell.classic_join(&eager(&classic));
-    let joined = shell.take_join_response(token).expect("all have joined");
+    assert_eq!(harness.classic_heartbeat(&classic, generation + 1), ErrorCode::REBALANCE_IN_PROGRESS);
+    let token = harness.classic_join(&eager(&classic));
+    let joined = harness.take_join_response(token).expect("all have joined");
     assert_eq!((joined.leader.as_ref(), joined.generation_id), (classic.as_str(), generation + 2));
-    let all = shell.partitions("foo", 0..4);
-    assert_eq!(shell.classic_sync(&joined, &[(&classic, all)]).error_code, 0);
+    let all = harness.partitions("foo", 0..4);
+    assert_eq!(harness.classic_sync(&joined, &[(&classic, all)]).error_code, 0);
 }
 
 #[test]
 fn upgrades_and_downgrades_survive_a_crash() {
-    let mut shell = shell();
-    let (classic, generation) = shell.classic_group();
-    shell.join("new", &["foo"]);
-    let before = shell.group().clone();
-    shell.crash();
-    assert_eq!(*shell.group(), before);
-    shell.heartbeat("new", -1, None);
-    shell.crash();
-    assert_eq!(shell.group_type(), GroupType::Classic);
+    let mut harness = harness();
+    let (classic, generation) = harness.classic_group();
+    harness.join("new", &["foo"]);
+    let before = harness.group().clone();
+    harness.crash();
+    assert_eq!(*harness.group(), before);
+    harness.heartbeat("new", -1, None);
+    harness.crash();
+    assert_eq!(harness.group_type(), GroupType::Classic);
     // The crash preceded the rebalance, but a member of the old generation must still rejoin.
-    assert_eq!(shell.classic_heartbeat(&classic, generation), ErrorCode::ILLEGAL_GENERATION);
+    assert_eq!(harness.classic_heartbeat(&classic, generation), ErrorCode::ILLEGAL_GENERATION);
 }
 
 #[test]
@@ -113,77 +117,80 @@ fn the_migration_policy_restricts_upgrades_and_downgrades() {
             group_consumer_migration_policy: policy,
             ..GroupConfig::default()
         };
-        let mut shell = Shell::new(config, &[("foo", 4)]);
-        shell.classic_group();
-        let response = shell.send(1, &join_request("new", &["foo"]));
+        let mut harness = Harness::new(config, &[("foo", 4)]);
+        harness.classic_group();
+        let response = harness.send(1, &join_request("new", &["foo"]));
         let expected = if upgrades { ErrorCode::NONE } else { ErrorCode::GROUP_ID_NOT_FOUND };
         assert_eq!(ErrorCode(response.error_code), expected);
         if upgrades {
-            shell.heartbeat("new", -1, None);
-            assert_eq!(shell.group_type(), GroupType::Consumer, "downgrade is disabled");
+            harness.heartbeat("new", -1, None);
+            assert_eq!(harness.group_type(), GroupType::Consumer, "downgrade is disabled");
         }
     }
 }
 
 #[test]
 fn an_upgrade_fails_pending_classic_joins_with_rebalance_in_progress() {
-    let mut shell = shell();
-    let (classic, _) = shell.classic_group();
-    let second = shell.classic_join(&eager(""));
-    assert_eq!(shell.take_join_response(second), None);
-    shell.join("new", &["foo"]);
-    let response = shell.take_join_response(second).expect("a response");
+    let mut harness = harness();
+    let (classic, _) = harness.classic_group();
+    let second = harness.classic_join(&eager(""));
+    assert_eq!(harness.take_join_response(second), None);
+    harness.join("new", &["foo"]);
+    let response = harness.take_join_response(second).expect("a response");
     assert_eq!(ErrorCode(response.error_code), ErrorCode::REBALANCE_IN_PROGRESS);
-    let token = shell.classic_join(&eager(&classic));
-    assert_eq!(shell.take_join_response(token).map(|joined| joined.error_code), Some(0));
+    let token = harness.classic_join(&eager(&classic));
+    assert_eq!(harness.take_join_response(token).map(|joined| joined.error_code), Some(0));
 }
 
 #[test]
 fn an_empty_group_adopts_the_protocol_of_its_first_member() {
-    let mut shell = shell();
-    let (classic, _) = shell.classic_group();
-    shell.classic_leave(&classic);
-    shell.join("new", &["foo"]);
-    assert_eq!(shell.group_type(), GroupType::Consumer);
-    shell.heartbeat("new", -1, None);
-    shell.classic_group();
-    assert_eq!(shell.group_type(), GroupType::Classic);
-    let recovered = shell.recovered();
+    let mut harness = harness();
+    let (classic, _) = harness.classic_group();
+    harness.classic_leave(&classic);
+    harness.join("new", &["foo"]);
+    assert_eq!(harness.group_type(), GroupType::Consumer);
+    harness.heartbeat("new", -1, None);
+    harness.classic_group();
+    assert_eq!(harness.group_type(), GroupType::Classic);
+    let recovered = harness.recovered();
     assert_eq!(recovered.group(GROUP).map(Group::group_type), Some(GroupType::Classic));
 }
 
 #[test]
 fn a_classic_member_that_does_not_rejoin_or_heartbeat_is_removed() {
-    let mut shell = shell();
-    let (classic, generation) = shell.classic_group();
-    shell.join("new", &["foo"]);
+    let mut harness = harness();
+    let (classic, generation) = harness.classic_group();
+    harness.join("new", &["foo"]);
     for _ in 0..12 {
-        assert_eq!(shell.classic_heartbeat(&classic, generation), ErrorCode::REBALANCE_IN_PROGRESS);
-        shell.heartbeat("new", generation + 1, None);
-        shell.advance(5_000);
+        assert_eq!(harness.classic_heartbeat(&classic, generation), ErrorCode::REBALANCE_IN_PROGRESS);
+        harness.heartbeat("new", generation + 1, None);
+        harness.advance(5_000);
     }
-    assert_eq!(shell.classic_heartbeat(&classic, generation), ErrorCode::UNKNOWN_MEMBER_ID);
-    assert_eq!(assigned(&shell.heartbeat("new", generation + 1, None)), Some(shell.partitions("foo", 0..4)));
+    assert_eq!(harness.classic_heartbeat(&classic, generation), ErrorCode::UNKNOWN_MEMBER_ID);
+    assert_eq!(
+        assigned(&harness.heartbeat("new", generation + 1, None)),
+        Some(harness.partitions("foo", 0..4))
+    );
 
-    let token = shell.classic_join(&eager(""));
-    let joined = shell.take_join_response(token).unwrap();
+    let token = harness.classic_join(&eager(""));
+    let joined = harness.take_join_response(token).unwrap();
     assert_eq!(joined.error_code, 0);
-    shell.advance(i64::from(SESSION_TIMEOUT_MS));
-    assert_eq!(shell.group().members().len(), 1);
+    harness.advance(i64::from(SESSION_TIMEOUT_MS));
+    assert_eq!(harness.group().members().len(), 1);
 }
 
 #[test]
 fn invalid_classic_requests_to_a_consumer_group_are_rejected() {
-    let mut shell = shell();
-    shell.join("new", &["foo"]);
-    assert_eq!(shell.classic_heartbeat("new", 1), ErrorCode::UNKNOWN_MEMBER_ID);
-    assert_eq!(shell.classic_heartbeat("unknown-member", 1), ErrorCode::UNKNOWN_MEMBER_ID);
-    let token = shell.classic_join(&eager(""));
-    let joined = shell.take_join_response(token).unwrap();
-    assert_eq!(shell.classic_heartbeat(&joined.member_id, 99), ErrorCode::ILLEGAL_GENERATION);
+    let mut harness = harness();
+    harness.join("new", &["foo"]);
+    assert_eq!(harness.classic_heartbeat("new", 1), ErrorCode::UNKNOWN_MEMBER_ID);
+    assert_eq!(harness.classic_heartbeat("unknown-member", 1), ErrorCode::UNKNOWN_MEMBER_ID);
+    let token = harness.classic_join(&eager(""));
+    let joined = harness.take_join_response(token).unwrap();
+    assert_eq!(harness.classic_heartbeat(&joined.member_id, 99), ErrorCode::ILLEGAL_GENERATION);
     let wrong = JoinGroupResponse { generation_id: 99, ..joined.clone() };
-    assert_eq!(ErrorCode(shell.classic_sync(&wrong, &[]).error_code), ErrorCode::ILLEGAL_GENERATION);
-    let context = shell.context(5);
+    assert_eq!(ErrorCode(harness.classic_sync(&wrong, &[]).error_code), ErrorCode::ILLEGAL_GENERATION);
+    let context = harness.context(5);
     let request = JoinGroupRequest {
         group_id: GROUP.into(),
         session_timeout_ms: SESSION_TIMEOUT_MS,
@@ -191,72 +198,74 @@ fn invalid_classic_requests_to_a_consumer_group_are_rejected() {
         protocols: vec![JoinGroupRequestProtocol { name: "range".into(), ..Default::default() }],
         ..JoinGroupRequest::default()
     };
-    let output = shell.coordinator.join_group(&context, &request);
-    shell.apply_output(output);
+    let output = harness.coordinator.join_group(&context, &request);
+    harness.apply_output(output);
     assert_eq!(
-        ErrorCode(shell.take_join_response(context.token).unwrap().error_code),
+        ErrorCode(harness.take_join_response(context.token).unwrap().error_code),
         ErrorCode::INCONSISTENT_GROUP_PROTOCOL
     );
 }
 
 #[test]
 fn a_cooperative_classic_member_keeps_its_unrevoked_partitions() {
-    let mut shell = shell();
-    let (classic, generation) = shell.classic_group();
+    let mut harness = harness();
+    let (classic, generation) = harness.classic_group();
     let cooperative = |owned: Partitions| JoinParams { owned, ..eager(&classic) };
-    shell.join("new", &["foo"]);
-    assert_eq!(shell.classic_heartbeat(&classic, generation), ErrorCode::REBALANCE_IN_PROGRESS);
-    let token = shell.classic_join(&cooperative(shell.partitions("foo", 0..4)));
-    let joined = shell.take_join_response(token).expect("an immediate response");
+    harness.join("new", &["foo"]);
+    assert_eq!(harness.classic_heartbeat(&classic, generation), ErrorCode::REBALANCE_IN_PROGRESS);
+    let token = harness.classic_join(&cooperative(harness.partitions("foo", 0..4)));
+    let joined = harness.take_join_response(token).expect("an immediate response");
     assert_eq!(joined.generation_id, generation, "the member must revoke partitions first");
-    let sync_response = shell.classic_sync(&joined, &[]);
-    let kept = shell.assigned_partitions(&sync_response);
+    let sync_response = harness.classic_sync(&joined, &[]);
+    let kept = harness.assigned_partitions(&sync_response);
     assert_eq!(kept.len(), 2);
-    assert_eq!(shell.classic_heartbeat(&classic, generation), ErrorCode::REBALANCE_IN_PROGRESS);
-    let token = shell.classic_join(&cooperative(kept.clone()));
-    let joined = shell.take_join_response(token).expect("an immediate response");
+    assert_eq!(harness.classic_heartbeat(&classic, generation), ErrorCode::REBALANCE_IN_PROGRESS);
+    let token = harness.classic_join(&cooperative(kept.clone()));
+    let joined = harness.take_join_response(token).expect("an immediate response");
     assert_eq!(joined.generation_id, generation + 1);
-    let sync_response = shell.classic_sync(&joined, &[]);
-    assert_eq!(shell.assigned_partitions(&sync_response), kept);
-    assert_eq!(shell.classic_heartbeat(&classic, generation + 1), ErrorCode::NONE);
+    let sync_response = harness.classic_sync(&joined, &[]);
+    assert_eq!(harness.assigned_partitions(&sync_response), kept);
+    assert_eq!(harness.classic_heartbeat(&classic, generation + 1), ErrorCode::NONE);
     assert_eq!(
-        assigned(&shell.heartbeat("new", generation + 1, None)).map(|assigned| assigned.len()),
+        assigned(&harness.heartbeat("new", generation + 1, None)).map(|assigned| assigned.len()),
         Some(2)
     );
 }
 
 #[test]
 fn a_static_rejoin_with_the_classic_protocol_downgrades_without_a_rebalance() {
-    let mut shell = shell();
-    let (classic, generation) = shell.classic_group();
+    let mut harness = harness();
+    let (classic, generation) = harness.classic_group();
     let request =
         ConsumerGroupHeartbeatRequest { instance_id: Some("one".into()), ..join_request("new", &["foo"]) };
-    assert_eq!(shell.send(1, &request).error_code, 0);
-    let token = shell.classic_join(&eager(&classic));
-    let joined = shell.take_join_response(token).unwrap();
-    shell.classic_sync(&joined, &[]);
-    let owned = assigned(&shell.heartbeat("new", generation + 1, None)).unwrap();
+    assert_eq!(harness.send(1, &request).error_code, 0);
+    let token = harness.classic_join(&eager(&classic));
+    let joined = harness.take_join_response(token).unwrap();
+    harness.classic_sync(&joined, &[]);
+    let owned = assigned(&harness.heartbeat("new", generation + 1, None)).unwrap();
 
-    let token = shell.classic_join(&JoinParams { instance_id: Some("one"), ..eager("") });
-    let joined = shell.take_join_response(token).expect("an immediate response");
+    let token = harness.classic_join(&JoinParams { instance_id: Some("one"), ..eager("") });
+    let joined = harness.take_join_response(token).expect("an immediate response");
     assert_eq!((joined.error_code, joined.generation_id), (0, generation + 1));
-    assert_eq!(shell.group_type(), GroupType::Classic);
-    shell.advance(1);
-    assert_eq!(shell.classic_heartbeat(&classic, generation + 1), ErrorCode::NONE);
-    let sync_response = shell.classic_sync(&joined, &[]);
-    assert_eq!((sync_response.error_code, shell.assigned_partitions(&sync_response)), (0, owned));
-    let Some(Group::Classic(group)) = shell.coordinator.group(GROUP) else { panic!("expected a classic group") };
+    assert_eq!(harness.group_type(), GroupType::Classic);
+    harness.advance(1);
+    assert_eq!(harness.classic_heartbeat(&classic, generation + 1), ErrorCode::NONE);
+    let sync_response = harness.classic_sync(&joined, &[]);
+    assert_eq!((sync_response.error_code, harness.assigned_partitions(&sync_response)), (0, owned));
+    let Some(Group::Classic(group)) = harness.coordinator.group(GROUP) else {
+        panic!("expected a classic group")
+    };
     assert_eq!((group.state(), group.members().len()), (ClassicGroupState::Stable, 2));
 }
 
 #[test]
 fn committed_offsets_survive_migration() {
-    let mut shell = shell();
-    let (classic, _) = shell.classic_group();
-    let commit = |shell: &mut Shell, member_id: &str, generation_id: i32, offset: i64| {
+    let mut harness = harness();
+    let (classic, _) = harness.classic_group();
+    let commit = |harness: &mut Harness, member_id: &str, generation_id: i32, offset: i64| {
         use protocol::messages::OffsetCommitRequest;
         use protocol::messages::offset_commit::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
-        let context = shell.context(9);
+        let context = harness.context(9);
         let partition = OffsetCommitRequestPartition { committed_offset: offset, ..Default::default() };
         let topic = OffsetCommitRequestTopic {
             name: "foo".into(),
@@ -270,28 +279,28 @@ fn committed_offsets_survive_migration() {
             topics: vec![topic],
             ..Default::default()
         };
-        let output = shell.coordinator.offset_commit(&context, &request);
-        shell.apply_output(output);
-        match shell.replies.remove(&context.token.0) {
+        let output = harness.coordinator.offset_commit(&context, &request);
+        harness.apply_output(output);
+        match harness.replies.remove(&context.token.0) {
             Some(GroupReply::OffsetCommit(reply)) => ErrorCode(reply.topics[0].partitions[0].error_code),
             other => panic!("expected a commit response: {other:?}"),
         }
     };
     let committed = |coordinator: &GroupCoordinator| coordinator.offset_count();
-    assert_eq!(commit(&mut shell, &classic, 1, 7), ErrorCode::NONE);
-    shell.join("new", &["foo"]);
-    assert_eq!(commit(&mut shell, &classic, 1, 8), ErrorCode::NONE);
-    assert_eq!(commit(&mut shell, &classic, 2, 9), ErrorCode::ILLEGAL_GENERATION);
-    assert_eq!(commit(&mut shell, "new", 2, 9), ErrorCode::NONE);
-    assert_eq!(commit(&mut shell, "new", 1, 9), ErrorCode::STALE_MEMBER_EPOCH);
-    shell.heartbeat("new", -1, None);
-    assert_eq!(shell.group_type(), GroupType::Classic);
-    assert_eq!((committed(&shell.coordinator), committed(&shell.recovered())), (1, 1));
+    assert_eq!(commit(&mut harness, &classic, 1, 7), ErrorCode::NONE);
+    harness.join("new", &["foo"]);
+    assert_eq!(commit(&mut harness, &classic, 1, 8), ErrorCode::NONE);
+    assert_eq!(commit(&mut harness, &classic, 2, 9), ErrorCode::ILLEGAL_GENERATION);
+    assert_eq!(commit(&mut harness, "new", 2, 9), ErrorCode::NONE);
+    assert_eq!(commit(&mut harness, "new", 1, 9), ErrorCode::STALE_MEMBER_EPOCH);
+    harness.heartbeat("new", -1, None);
+    assert_eq!(harness.group_type(), GroupType::Classic);
+    assert_eq!((committed(&harness.coordinator), committed(&harness.recovered())), (1, 1));
 
     // A crash in the middle of a classic join leaves only the consumer group's tombstone.
-    shell.classic_leave(&classic);
-    shell.join("new", &["foo"]);
-    shell.heartbeat("new", -1, None);
-    shell.classic_join(&eager(""));
-    assert!(shell.recovered().group(GROUP).is_some());
+    harness.classic_leave(&classic);
+    harness.join("new", &["foo"]);
+    harness.heartbeat("new", -1, None);
+    harness.classic_join(&eager(""));
+    assert!(harness.recovered().group(GROUP).is_some());
 }

@@ -17,7 +17,7 @@ use coord_base::coordinator::{Coordinator, CoordinatorRecord};
 use protocol::ErrorCode;
 use protocol::messages::consumer_group_heartbeat::TopicPartitions;
 use protocol::messages::{ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse};
-use storage::clock::{MonotonicMs, ProvenWallClockMs, WallClockMs};
+use storage::clock::{MonotonicMs, ValidatedWallClockMs, WallClockMs};
 use storage::types::{PartitionId, TopicIdPartition};
 use uuid::Uuid;
 
@@ -30,7 +30,7 @@ const GROUP: &str = "group";
 const REBALANCE_TIMEOUT_MS: i32 = 60_000;
 
 /// Hosts a coordinator with an in-memory log and a set of topics.
-struct Shell {
+struct Harness {
     config: Rc<GroupConfig>,
     coordinator: GroupCoordinator,
     now_ms: i64,
@@ -46,12 +46,12 @@ struct Shell {
     replies: BTreeMap<u64, GroupReply>,
 }
 
-impl Shell {
+impl Harness {
     /// Creates a harness with the assignment interval disabled.
     fn new(mut config: GroupConfig, topics: &[(&str, usize)]) -> Self {
         config.set_default("consumer.assignment.interval.ms", 0);
         let config = Rc::new(config);
-        let mut shell = Shell {
+        let mut harness = Harness {
             coordinator: GroupCoordinator::new(config.clone(), 1),
             config,
             now_ms: 1_000_000,
@@ -63,18 +63,18 @@ impl Shell {
             version: 0,
             replies: BTreeMap::new(),
         };
-        let _ = shell.coordinator.on_loaded(shell.now());
+        let _ = harness.coordinator.on_loaded(harness.now());
         for (name, partitions) in topics {
-            shell.set_topic(name, *partitions);
+            harness.set_topic(name, *partitions);
         }
-        shell
+        harness
     }
 
     fn now(&self) -> Now {
         Now {
             monotonic: MonotonicMs(self.now_ms),
             wall: WallClockMs(self.now_ms + self.wall_ahead_ms),
-            proven: ProvenWallClockMs(self.now_ms + self.wall_ahead_ms.min(0)),
+            validated: ValidatedWallClockMs(self.now_ms + self.wall_ahead_ms.min(0)),
         }
     }
 

@@ -84,7 +84,7 @@ struct ClassicClient {
 }
 
 struct World {
-    shell: Shell,
+    harness: Harness,
     clients: Vec<Option<Client>>,
     classic: Vec<Option<ClassicClient>>,
     /// How often each client has started. Each incarnation has its own member id.
@@ -100,7 +100,7 @@ impl World {
             ..GroupConfig::default()
         };
         World {
-            shell: Shell::new(config, &[("ant", 3), ("bee", 5)]),
+            harness: Harness::new(config, &[("ant", 3), ("bee", 5)]),
             clients: vec![None; CLIENTS],
             classic: vec![None; CLASSIC_CLIENTS],
             incarnations: [0; CLIENTS],
@@ -131,12 +131,12 @@ impl World {
                 let stopped =
                     self.classic[*index].take().filter(|client| *graceful && self.has_member(&client.id));
                 if let Some(client) = stopped {
-                    self.shell.classic_leave(&client.id);
+                    self.harness.classic_leave(&client.id);
                 }
             }
             Step::Topic(index, added) => self.change_topic(TOPICS[*index], *added),
             Step::Wait(ms) => self.wait(*ms),
-            Step::Crash => self.shell.crash(),
+            Step::Crash => self.harness.crash(),
         }
     }
 
@@ -163,7 +163,7 @@ impl World {
         if client.epoch > 0 {
             let epoch = if client.instance.is_some() { -2 } else { -1 };
             let instance_id = client.instance.map(Into::into);
-            self.shell.send(
+            self.harness.send(
                 1,
                 &ConsumerGroupHeartbeatRequest { instance_id, ..heartbeat_request(&client.id, epoch) },
             );
@@ -193,9 +193,9 @@ impl World {
             request.subscribed_topic_regex = Some(regex.into());
         }
         let response = if fail_append {
-            self.shell.send_with_failed_append(&request)
+            self.harness.send_with_failed_append(&request)
         } else {
-            self.shell.send(1, &request)
+            self.harness.send(1, &request)
         };
         let client = self.clients[index].as_mut().expect("the client is running");
         if lose_response {
@@ -235,7 +235,7 @@ impl World {
     }
 
     fn has_member(&self, member_id: &str) -> bool {
-        match self.shell.coordinator.group(GROUP) {
+        match self.harness.coordinator.group(GROUP) {
             Some(Group::Consumer(group)) => group.members().contains_key(member_id),
             _ => false,
         }
@@ -245,7 +245,7 @@ impl World {
     fn classic_heartbeat(&mut self, index: usize) {
         let Some(client) = &mut self.classic[index] else { return };
         if !client.must_join {
-            match self.shell.classic_heartbeat(&client.id, client.generation_id) {
+            match self.harness.classic_heartbeat(&client.id, client.generation_id) {
                 ErrorCode::NONE => {}
                 ErrorCode::REBALANCE_IN_PROGRESS => client.must_join = true,
                 ErrorCode::UNKNOWN_MEMBER_ID | ErrorCode::ILLEGAL_GENERATION => {
@@ -256,7 +256,7 @@ impl World {
         }
         if client.must_join {
             client.owned = Partitions::default();
-            let has_members = match self.shell.coordinator.group(GROUP) {
+            let has_members = match self.harness.coordinator.group(GROUP) {
                 Some(Group::Consumer(group)) => !group.is_empty(),
                 _ => false,
             };
@@ -270,16 +270,16 @@ impl World {
     fn classic_join(&mut self, index: usize) {
         let Some(client) = &mut self.classic[index] else { return };
         let params = JoinParams { member_id: &client.id, topics: &TOPICS[..2], ..JoinParams::default() };
-        let token = self.shell.classic_join(&params);
-        let joined = self.shell.take_join_response(token).expect("a consumer group responds immediately");
+        let token = self.harness.classic_join(&params);
+        let joined = self.harness.take_join_response(token).expect("a consumer group responds immediately");
         assert_eq!(joined.error_code, 0);
         assert!(joined.generation_id >= client.generation_id, "the generation of {client:?} decreased");
         client.id = joined.member_id.to_string();
         client.generation_id = joined.generation_id;
-        let sync_response = self.shell.classic_sync(&joined, &[]);
+        let sync_response = self.harness.classic_sync(&joined, &[]);
         match ErrorCode(sync_response.error_code) {
             ErrorCode::NONE => {
-                client.owned = self.shell.assigned_partitions(&sync_response);
+                client.owned = self.harness.assigned_partitions(&sync_response);
                 client.must_join = false;
             }
             ErrorCode::REBALANCE_IN_PROGRESS => {}
@@ -288,18 +288,18 @@ impl World {
     }
 
     fn change_topic(&mut self, name: &str, added: usize) {
-        match (self.shell.topics.get(name), added) {
-            (Some(_), 0) => self.shell.delete_topic(name),
-            (Some((_, partitions)), added) => self.shell.set_topic(name, (partitions + added).min(12)),
+        match (self.harness.topics.get(name), added) {
+            (Some(_), 0) => self.harness.delete_topic(name),
+            (Some((_, partitions)), added) => self.harness.set_topic(name, (partitions + added).min(12)),
             (None, 0) => {}
-            (None, added) => self.shell.set_topic(name, added),
+            (None, added) => self.harness.set_topic(name, added),
         }
     }
 
     fn wait(&mut self, ms: i64) {
-        let until_ms = self.shell.now_ms + ms;
-        while self.shell.now_ms < until_ms {
-            self.shell.advance(HEARTBEAT_INTERVAL_MS.min(until_ms - self.shell.now_ms));
+        let until_ms = self.harness.now_ms + ms;
+        while self.harness.now_ms < until_ms {
+            self.harness.advance(HEARTBEAT_INTERVAL_MS.min(until_ms - self.harness.now_ms));
             for index in 0..CLIENTS {
                 self.apply(index);
                 self.heartbeat(index, false, false);
@@ -320,7 +320,7 @@ impl World {
         for partition in consumers.chain(classic).flat_map(Partitions::iter) {
             assert!(seen.insert(partition), "two members use {partition}");
         }
-        let Some(Group::Consumer(group)) = self.shell.coordinator.group(GROUP) else { return };
+        let Some(Group::Consumer(group)) = self.harness.coordinator.group(GROUP) else { return };
         let mut owned = BTreeSet::new();
         for (member_id, member) in group.members() {
             for partition in member.current.assigned.iter().chain(member.current.pending_revocation.iter()) {
@@ -340,8 +340,8 @@ impl World {
 
     /// Checks that replaying the log reproduces the in-memory state.
     fn check_recovery(&self) {
-        let recovered = self.shell.recovered();
-        match (self.shell.coordinator.group(GROUP), recovered.group(GROUP)) {
+        let recovered = self.harness.recovered();
+        match (self.harness.coordinator.group(GROUP), recovered.group(GROUP)) {
             (Some(Group::Consumer(live)), Some(Group::Consumer(recovered))) => assert_eq!(live, recovered),
             (None, None) => {}
             (live, recovered) => panic!("in memory {live:?}, in the log {recovered:?}"),
@@ -359,7 +359,7 @@ impl World {
             self.wait(i64::from(REBALANCE_TIMEOUT_MS));
         }
         let running = self.clients.iter().flatten().count() + self.classic.iter().flatten().count();
-        let Some(Group::Consumer(group)) = self.shell.coordinator.group(GROUP) else {
+        let Some(Group::Consumer(group)) = self.harness.coordinator.group(GROUP) else {
             assert_eq!(running, 0);
             return;
         };
@@ -373,22 +373,24 @@ impl World {
                 Subscription::Regex("[ab].*") => vec!["ant", "bee"],
                 Subscription::Regex(_) => vec!["cat", "dog"],
             };
-            for name in names.into_iter().filter(|name| self.shell.topics.contains_key(*name)) {
-                subscribed.extend(self.shell.partitions(name, 0..self.shell.topics[name].1 as i32).iter());
+            for name in names.into_iter().filter(|name| self.harness.topics.contains_key(*name)) {
+                subscribed
+                    .extend(self.harness.partitions(name, 0..self.harness.topics[name].1 as i32).iter());
             }
         }
         if self.classic.iter().flatten().next().is_some() {
-            for name in TOPICS[..2].iter().filter(|name| self.shell.topics.contains_key(**name)) {
-                subscribed.extend(self.shell.partitions(name, 0..self.shell.topics[*name].1 as i32).iter());
+            for name in TOPICS[..2].iter().filter(|name| self.harness.topics.contains_key(**name)) {
+                subscribed
+                    .extend(self.harness.partitions(name, 0..self.harness.topics[*name].1 as i32).iter());
             }
         }
         let consumers = self.clients.iter().flatten().map(|client| &client.owned);
         let classic = self.classic.iter().flatten().map(|client| &client.owned);
         let consumed: BTreeSet<_> = consumers.chain(classic).flat_map(Partitions::iter).collect();
         assert_eq!(consumed, subscribed, "exactly the subscribed partitions are consumed");
-        let before = self.shell.log.len();
+        let before = self.harness.log.len();
         self.wait(4 * HEARTBEAT_INTERVAL_MS);
-        assert_eq!(self.shell.log.len(), before, "a converged group writes no records");
+        assert_eq!(self.harness.log.len(), before, "a converged group writes no records");
     }
 }
 

@@ -217,7 +217,7 @@ fn a_wall_clock_jump_does_not_expire_offsets_immediately() {
     harness.wall_ahead_ms = 2 * RETENTION_MS;
     harness.advance(2 * CHECK_INTERVAL_MS);
     assert_eq!(harness.fetch("topic", 0), 42);
-    harness.proven_ahead_ms = 2 * RETENTION_MS;
+    harness.validated_ahead_ms = 2 * RETENTION_MS;
     harness.advance(CHECK_INTERVAL_MS);
     assert_eq!(harness.fetch("topic", 0), -1, "the jump has been validated");
 }

@@ -108,7 +108,9 @@ fn members_of_a_consumer_group_commit_in_their_epoch() {
     };
     let token =
         harness.call(1, |coordinator, context| coordinator.consumer_group_heartbeat(context, &heartbeat));
-    let GroupReply::ConsumerGroupHeartbeat(reply) = &harness.replies[&token] else { panic!("expected a heartbeat response") };
+    let GroupReply::ConsumerGroupHeartbeat(reply) = &harness.replies[&token] else {
+        panic!("expected a heartbeat response")
+    };
     let member = Commit { member_id: "member", generation_id: reply.member_epoch, ..commit(5) };
     assert_eq!(harness.commit_in_transaction(7, &member), ErrorCode::NONE);
     let stale = Commit { generation_id: member.generation_id + 1, ..member.clone() };

@@ -33,7 +33,7 @@ fn an_invalid_topology_is_rejected_with_its_reason_and_creates_nothing() {
 #[test]
 fn an_invalid_heartbeat_changes_nothing() {
     let h = &mut harness();
-    let [a] = stable(h, ["a"]);
+    let [a] = stable_group(h, ["a"]);
     let before = h.streams().clone();
     let tasks =
         |partitions| Some(vec![TaskIds { subtopology_id: "0".into(), partitions, ..Default::default() }]);

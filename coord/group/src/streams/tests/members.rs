@@ -7,7 +7,7 @@ use super::*;
 #[test]
 fn a_task_moves_after_its_revocation_and_changes_roles_in_place() {
     let h = &mut harness();
-    let ([mut a], mut b) = (stable(h, ["a"]), Thread::new("b"));
+    let ([mut a], mut b) = (stable_group(h, ["a"]), Thread::new("b"));
     assert_eq!(a.summary(), "0_0 0_1 1_0 1_1");
     b.heartbeat(h);
     a.heartbeat(h);
@@ -25,7 +25,7 @@ fn a_task_moves_after_its_revocation_and_changes_roles_in_place() {
 #[test]
 fn a_lost_response_is_repeated_and_other_epochs_are_fenced() {
     let h = &mut harness();
-    let [a, mut b] = stable(h, ["a", "b"]);
+    let [a, mut b] = stable_group(h, ["a", "b"]);
     assert_eq!(h.heartbeat_error(&a.at_epoch(-1)), ErrorCode::NONE);
     assert_eq!(b.clone().heartbeat(h), b.heartbeat(h));
     for epoch in [b.epoch - 2, b.epoch + 1] {
@@ -38,7 +38,7 @@ fn a_lost_response_is_repeated_and_other_epochs_are_fenced() {
 fn members_that_do_not_revoke_or_send_heartbeats_are_removed() {
     for reloads in [false, true] {
         let h = &mut harness();
-        let [a] = stable(h, ["a"]);
+        let [a] = stable_group(h, ["a"]);
         Thread::new("b").heartbeat(h);
         a.clone().heartbeat(h);
         if reloads {
@@ -111,7 +111,7 @@ fn internal_topics_are_created_one_attempt_at_a_time_before_tasks_are_assigned()
 #[test]
 fn a_shutdown_request_lasts_until_the_group_is_empty() {
     let h = &mut harness();
-    let [a, mut b] = stable(h, ["a", "b"]);
+    let [a, mut b] = stable_group(h, ["a", "b"]);
     h.heartbeat_error(&Request { shutdown_application: true, ..a.at_epoch(-1) });
     assert_eq!(statuses(&b.heartbeat(h)), [StatusCode::ShutdownApplication as i8]);
     h.heartbeat_error(&b.at_epoch(-1));
@@ -121,7 +121,7 @@ fn a_shutdown_request_lasts_until_the_group_is_empty() {
 #[test]
 fn group_configs_apply_at_the_next_heartbeat() {
     let h = &mut harness();
-    let [mut a, _] = stable(h, ["a", "b"]);
+    let [mut a, _] = stable_group(h, ["a", "b"]);
     let configs = [("streams.num.standby.replicas", "0"), ("streams.rack.aware.assignment.tags", "zone")];
     let overrides =
         GroupOverrides::from_configs(&configs.map(|(name, value)| (name.into(), value.into())).into());
@@ -134,12 +134,12 @@ fn group_configs_apply_at_the_next_heartbeat() {
 #[test]
 fn partitions_by_endpoint_are_sent_when_they_change_even_across_a_reload() {
     let h = &mut harness();
-    let [mut a, _, b] = stable(h, ["a1", "a2", "b"]);
+    let [mut a, _, b] = stable_group(h, ["a1", "a2", "b"]);
     assert!(a.heartbeat(h).partitions_by_user_endpoint.is_none());
     h.heartbeat_error(&b.at_epoch(-1));
     h.compact_and_reload(0);
     assert_eq!(a.heartbeat(h).partitions_by_user_endpoint.map(|endpoints| endpoints.len()), Some(1));
-    let [mut a, _] = stable(h, ["a1", "a2"]);
+    let [mut a, _] = stable_group(h, ["a1", "a2"]);
     a.endpoint_epoch = 0;
     let endpoints = a.heartbeat(h).partitions_by_user_endpoint.unwrap();
     let active: Vec<_> = endpoints[0]
@@ -151,12 +151,12 @@ fn partitions_by_endpoint_are_sent_when_they_change_even_across_a_reload() {
 }
 
 #[test]
-fn a_restarted_application_gets_its_tasks_where_their_state_is() {
+fn a_restarted_application_gets_tasks_that_match_its_local_state() {
     let h = &mut harness_with(|config| *config = GroupConfig::default());
     for (id, partition) in [("a", 1), ("b", 0)] {
         let offset = TaskOffset { subtopology_id: "1".into(), partition, offset: 9, ..Default::default() };
         h.heartbeat_error(&Request { task_offsets: Some(vec![offset]), ..Thread::new(id).request() });
     }
     h.advance(3_000);
-    assert_eq!(stable(h, ["a", "b"]).map(|thread| thread.summary()), ["0_0 1_1", "0_1 1_0"]);
+    assert_eq!(stable_group(h, ["a", "b"]).map(|thread| thread.summary()), ["0_0 1_1", "0_1 1_0"]);
 }

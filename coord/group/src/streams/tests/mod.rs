@@ -214,7 +214,7 @@ fn statuses(response: &Response) -> Vec<i8> {
     response.status.as_ref().expect("never null").iter().map(|status| status.status_code).collect()
 }
 
-fn stable<const N: usize>(harness: &mut Harness, ids: [&str; N]) -> [Thread; N] {
+fn stable_group<const N: usize>(harness: &mut Harness, ids: [&str; N]) -> [Thread; N] {
     let mut threads = ids.map(Thread::new);
     for index in (0..N).cycle().take(4 * N) {
         threads[index].heartbeat(harness);

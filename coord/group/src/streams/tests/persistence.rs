@@ -7,7 +7,7 @@ use crate::{Group, GroupType};
 #[test]
 fn an_older_epoch_commits_only_for_tasks_held_since_then() {
     let h = &mut harness();
-    let [mut a, b] = stable(h, ["a", "b"]);
+    let [mut a, b] = stable_group(h, ["a", "b"]);
     let before = a.clone();
     h.heartbeat_error(&b.at_epoch(-1));
     a.heartbeat(h);
@@ -29,7 +29,7 @@ fn offsets_of_inputs_expire_only_once_the_group_is_empty() {
     let h = &mut harness_with(|config| {
         (config.offsets_retention_minutes, config.offsets_retention_check_interval_ms) = (1, 1_000)
     });
-    let [mut a] = stable(h, ["a"]);
+    let [mut a] = stable_group(h, ["a"]);
     let topics = ["topic", "words", "other"];
     assert_eq!(topics.map(|topic| h.commit(&Commit { topic, ..a.commit() })), [ErrorCode::NONE; 3]);
     for _ in 0..3 {
@@ -54,7 +54,7 @@ fn offsets_of_inputs_expire_only_once_the_group_is_empty() {
 #[test]
 fn only_an_empty_group_accepts_a_new_topology() {
     let h = &mut harness();
-    let [a] = stable(h, ["a"]);
+    let [a] = stable_group(h, ["a"]);
     h.commit(&a.commit());
     let topology = Topology {
         epoch: 1,
@@ -94,7 +94,7 @@ fn an_empty_group_converts_between_classic_and_streams_with_its_offsets() {
         assert_eq!(h.heartbeat_error(&Thread::new("a").request()), ErrorCode::GROUP_ID_NOT_FOUND);
         assert_restored(h, GroupType::Classic);
         h.leave(&[(&classic[0], None)]);
-        let threads = stable(h, ["a", "b"]);
+        let threads = stable_group(h, ["a", "b"]);
         assert_eq!(h.join_now(&Join::default()).error_code, ErrorCode::INCONSISTENT_GROUP_PROTOCOL.code());
         assert_restored(h, GroupType::Streams);
         assert_eq!(threads.map(|thread| h.heartbeat_error(&thread.at_epoch(-1))), [ErrorCode::NONE; 2]);

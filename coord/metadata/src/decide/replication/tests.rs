@@ -153,7 +153,11 @@ fn replicas_that_leave_an_isr_below_the_minimum_stay_eligible_leaders() {
     assert!(state.in_sync_replicas.is_empty());
     assert_eq!(ids(&state.eligible_leader_replicas), [1, 2], "broker 0 left while the ISR was large enough");
     cluster.start(BROKERS[0], true);
-    assert_eq!(cluster.state().leader, BrokerId::NONE, "broker 0 may lack records committed after it left the ISR");
+    assert_eq!(
+        cluster.state().leader,
+        BrokerId::NONE,
+        "broker 0 may lack records committed after it left the ISR"
+    );
     cluster.start(BROKERS[2], true);
     let state = cluster.state();
     assert_eq!((state.leader, ids(&state.in_sync_replicas)), (BROKERS[2], vec![2]));

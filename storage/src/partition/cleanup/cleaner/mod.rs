@@ -39,5 +39,5 @@ pub use host::{CleanerConfig, CleanerHost};
 pub use offset_map::OffsetMap;
 pub use pass::CleanReport;
 pub(crate) use pass::{clean, is_log_specific};
-pub use remote::{Compactor, Rewrite, due_for_compaction};
+pub use remote::{Compactor, RewriteState, due_for_compaction};
 pub(crate) use writer::SegmentWriter;

@@ -109,7 +109,7 @@ pub(crate) async fn clean<D: Disk, H: CleanerHost>(
         recycled_files,
         filter_state: RefCell::default(),
     };
-    let has_lost_files = || {
+    let files_changed = || {
         let state = log.state.borrow();
         pass.is_outdated() || !state.is_online() || state.deleted_segments != deleted_segments
     };
@@ -117,8 +117,8 @@ pub(crate) async fn clean<D: Disk, H: CleanerHost>(
         Ok(report) => Ok(Some(report)),
         Err(PassError::Abandoned) => Ok(None),
         // The pass ran into a truncation or a deleted segment. Real damage will also stop the next pass.
-        Err(PassError::Uncleanable(_) | PassError::BadBatch(..)) if has_lost_files() => Ok(None),
-        Err(PassError::Storage(error)) if has_lost_files() && is_log_specific(&error) => Ok(None),
+        Err(PassError::Uncleanable(_) | PassError::BadBatch(..)) if files_changed() => Ok(None),
+        Err(PassError::Storage(error)) if files_changed() && is_log_specific(&error) => Ok(None),
         Err(PassError::BadBatch(base_offset, reason)) => {
             log.mark_uncleanable(reason);
             // If verification finds damage, the repair lets compaction resume.
@@ -379,8 +379,8 @@ impl<D: Disk, H: CleanerHost> Pass<'_, D, H> {
             && !self.log.state.borrow().is_damaged()
             && !self.is_outdated()
             && (self.log.state.borrow().config.tiering.is_none() || self.log.state.borrow().is_compacted());
-        let switches = &self.shared().flags;
-        match is_cleanable && !switches.closing.get() && switches.failed.borrow().is_none() {
+        let flags = &self.shared().flags;
+        match is_cleanable && !flags.closing.get() && flags.failed.borrow().is_none() {
             true => Ok(()),
             false => Err(PassError::Abandoned),
         }
@@ -460,8 +460,8 @@ impl<D: Disk, H: CleanerHost> Pass<'_, D, H> {
             // Partition deletion accesses the directory under this lock.
             let _lock = self.shared().maintenance.lock().await;
             self.check_not_abandoned()?;
-            let (interval, piece) = (config.index_interval_bytes, self.config.io_buffer_bytes);
-            SegmentWriter::create(&self.shared().disk, &path, base_offset, interval, piece).await?
+            let (interval, buffer_bytes) = (config.index_interval_bytes, self.config.io_buffer_bytes);
+            SegmentWriter::create(&self.shared().disk, &path, base_offset, interval, buffer_bytes).await?
         };
         let swap_result = async {
             let mut is_unchanged = true;

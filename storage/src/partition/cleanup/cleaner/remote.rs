@@ -20,7 +20,7 @@ use crate::remote::{ChunkBuilder, Downloads, Extent, Footer, Manifest, RemoteErr
 use crate::{LogConfig, Offset, TopicIdPartition};
 
 /// The number of blocks downloaded per request.
-const REQUEST_BLOCKS: usize = 4;
+const BLOCKS_PER_REQUEST: usize = 4;
 const CONCURRENT_REQUESTS: usize = 4;
 
 /// Returns the prefix of `chunks` that a pass would rewrite, if one is due.
@@ -54,7 +54,7 @@ pub struct Compactor<'a, H> {
 }
 
 /// The state that a pass carries from one chunk to the next.
-pub struct Rewrite {
+pub struct RewriteState {
     rules: FilterRules,
     filter_state: FilterState,
     /// The aborted transactions that the current output chunk must still list.
@@ -68,14 +68,14 @@ impl<H: CleanerHost> Compactor<'_, H> {
             stream::iter(self.downloads.load_blocks(self.id, footer.object, blocks).await)
         };
         Box::pin(
-            stream::iter(footer.blocks.chunks(REQUEST_BLOCKS))
+            stream::iter(footer.blocks.chunks(BLOCKS_PER_REQUEST))
                 .map(load)
                 .buffered(CONCURRENT_REQUESTS)
                 .flatten(),
         )
     }
 
-    fn corrupt(&self, chunk: &Extent) -> RemoteError {
+    fn corruption_error(&self, chunk: &Extent) -> RemoteError {
         RemoteError::Corrupt(chunk.object.name(self.id), FormatError::Content)
     }
 
@@ -86,7 +86,7 @@ impl<H: CleanerHost> Compactor<'_, H> {
         dirty: Range<Offset>,
         cleaner: &CleanerConfig,
         now_ms: i64,
-    ) -> Result<Rewrite, RemoteError> {
+    ) -> Result<RewriteState, RemoteError> {
         let Range { start, end: mut map_end } = dirty;
         let mut map = OffsetMap::new(
             (map_end.0 - start.0) as u64,
@@ -104,7 +104,7 @@ impl<H: CleanerHost> Compactor<'_, H> {
                     .host
                     .compute(move || (map_keys(&mut map, &aborted_ranges, &block, start), map))
                     .await;
-                if let Some(offset) = full_at.map_err(|_| self.corrupt(chunk))? {
+                if let Some(offset) = full_at.map_err(|_| self.corruption_error(chunk))? {
                     map_end = offset;
                     break 'chunks;
                 }
@@ -119,29 +119,29 @@ impl<H: CleanerHost> Compactor<'_, H> {
             last_records: Default::default(),
             aborted_ranges: Arc::default(),
         };
-        Ok(Rewrite { rules, filter_state: FilterState::default(), aborted: Vec::new() })
+        Ok(RewriteState { rules, filter_state: FilterState::default(), aborted: Vec::new() })
     }
 
     /// Filters the next chunk and passes the retained batches to `write`.
     pub async fn rewrite<E: From<RemoteError>>(
         &self,
-        mut state: Rewrite,
+        mut state: RewriteState,
         chunk: &Extent,
         mut write: impl AsyncFnMut(Bytes) -> Result<(), E>,
-    ) -> Result<Rewrite, E> {
+    ) -> Result<RewriteState, E> {
         let footer = self.downloads.footer(self.id, chunk).await?;
         state.start_chunk(chunk.end, &footer.aborted, self.config);
         let mut blocks = self.blocks(&footer);
         while let Some(block) = blocks.try_next().await? {
             let kept;
             (kept, state) = self.host.compute(move || (state.filter(&block), state)).await;
-            write(kept.map_err(|_| self.corrupt(chunk))?).await?;
+            write(kept.map_err(|_| self.corruption_error(chunk))?).await?;
         }
         Ok(state)
     }
 }
 
-impl Rewrite {
+impl RewriteState {
     /// The offset below which the log is clean after the pass.
     pub fn end(&self) -> Offset {
         self.rules.map_end
@@ -188,7 +188,7 @@ mod tests {
     use crate::{LeaderEpoch, ProducerId};
 
     #[test]
-    fn an_abort_that_a_clone_has_inherited_does_not_cover_its_own_records() {
+    fn an_aborted_transaction_inherited_by_a_clone_does_not_hide_the_clones_records() {
         let rules = FilterRules {
             map: OffsetMap::new(1, 100, &[0; 16]),
             map_end: Offset(10),
@@ -198,7 +198,7 @@ mod tests {
             last_records: Default::default(),
             aborted_ranges: Arc::default(),
         };
-        let mut state = Rewrite { rules, filter_state: FilterState::default(), aborted: Vec::new() };
+        let mut state = RewriteState { rules, filter_state: FilterState::default(), aborted: Vec::new() };
         let abort = |producer, first, marker| AbortedTxnEntry {
             producer_id: ProducerId(producer),
             first_offset: Offset(first),

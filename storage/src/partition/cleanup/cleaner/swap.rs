@@ -255,7 +255,7 @@ impl<D: Disk> LogInner<D> {
                 Some(outcome) => state.prepare_repair(outcome, end),
                 None => state.allow_gaps_below(end),
             }
-            if !state.records_integrity {
+            if !state.has_integrity_checkpoints {
                 return Ok(());
             }
             for segment in old {

@@ -11,7 +11,7 @@ use protocol::partitioner::partition_of_group;
 use storage::Offset;
 
 use super::plan::{Plan, Sequences};
-use super::{Task, TransactorConfig};
+use super::{Step, TransactorConfig};
 use crate::client::membership::CoordinatorLocation;
 use crate::client::{ClientBase, ClientEnv};
 use crate::message::{
@@ -28,9 +28,9 @@ const FAILURES_MAX: u32 = 25;
 pub(crate) struct Instance {
     config: TransactorConfig,
     number: u32,
-    base: ClientBase<Task>,
+    base: ClientBase<Step>,
     /// The current steps, which may run in any order.
-    tasks: BTreeSet<Task>,
+    steps: BTreeSet<Step>,
     producer: Option<Producer>,
     /// The next input offset to process, if known.
     position: Option<i64>,
@@ -53,7 +53,7 @@ impl Instance {
             config,
             number,
             base: ClientBase { last_correlation_id: base_correlation_id, ..ClientBase::default() },
-            tasks: BTreeSet::from([Task::Begin(None)]),
+            steps: BTreeSet::from([Step::InitProducerId(None)]),
             producer: None,
             position: None,
             sequences: Sequences::new(),
@@ -77,13 +77,13 @@ impl Instance {
 
     /// Whether the instance is outside a transaction and has its input position.
     fn is_idle(&self) -> bool {
-        self.tasks.contains(&Task::Read)
+        self.steps.contains(&Step::Read)
     }
 
     pub(crate) fn pending_work(&self) -> Option<String> {
         let is_busy = !self.is_terminated && !self.is_idle();
         let work = self.plan.as_ref().map(|plan| plan.work);
-        is_busy.then(|| format!("instance {} is still at {:?} of {work:?}", self.number, self.tasks))
+        is_busy.then(|| format!("instance {} is still at {:?} of {work:?}", self.number, self.steps))
     }
 
     pub(crate) fn tick(&mut self, env: &mut ClientEnv<'_>) {
@@ -99,21 +99,21 @@ impl Instance {
         if self.is_terminated || env.now_us < self.paused_until_us || env.is_ending && self.is_idle() {
             return;
         }
-        for task in self.tasks.clone() {
-            if !self.base.in_flight.values().any(|(_, sent)| *sent == task) {
-                self.send(task, env);
+        for step in self.steps.clone() {
+            if !self.base.in_flight.values().any(|(_, sent)| *sent == step) {
+                self.send(step, env);
             }
         }
     }
 
-    fn send(&mut self, task: Task, env: &mut ClientEnv<'_>) {
-        let Some((to, request)) = self.request(task, env) else {
+    fn send(&mut self, step: Step, env: &mut ClientEnv<'_>) {
+        let Some((to, request)) = self.request(step, env) else {
             self.base.needs_metadata = true;
             return;
         };
-        self.note(env, || format!("sends {task:?} to {to}"));
-        self.base.send(to, task, request, env);
-        if self.may_be_delayed(task) && env.random.one_in(60) {
+        self.note(env, || format!("sends {step:?} to {to}"));
+        self.base.send(to, step, request, env);
+        if self.may_be_delayed(step) && env.random.one_in(60) {
             let (to, correlation_id, request) = env.requests.pop().expect("the request was just queued");
             let delay_us = env.random.between(300_000, 2_500_000);
             env.delayed_requests.push((delay_us, to, correlation_id, request));
@@ -122,42 +122,42 @@ impl Instance {
 
     /// Whether later requests may overtake this one. The older transaction protocol cannot tolerate a delayed
     /// offset commit or EndTxn, even on Kafka: a late EndTxn ends the next transaction.
-    fn may_be_delayed(&self, task: Task) -> bool {
-        let breaks_older_protocol = matches!(task, Task::CommitOffset | Task::SetBack | Task::End(_));
+    fn may_be_delayed(&self, step: Step) -> bool {
+        let breaks_older_protocol = matches!(step, Step::CommitOffset | Step::Rewind | Step::End(_));
         self.config.has_epoch_per_transaction() || !breaks_older_protocol
     }
 
-    fn request(&mut self, task: Task, env: &mut ClientEnv<'_>) -> Option<(BrokerId, Request)> {
+    fn request(&mut self, step: Step, env: &mut ClientEnv<'_>) -> Option<(BrokerId, Request)> {
         let producer = self.producer.unwrap_or(Producer { id: -1, epoch: -1 });
         let version = self.config.version;
-        match task {
-            Task::Begin(expected) => self.coordinator_request(transaction::Request::Init {
+        match step {
+            Step::InitProducerId(expected) => self.coordinator_request(transaction::Request::Init {
                 timeout_ms: env.random.between(200, 1_500) as i32,
                 expected,
                 spare_producer_id: None,
             }),
-            Task::FindPosition => {
+            Step::FetchPosition => {
                 let (coordinator, key) = self.input_offset_key()?;
                 let history_len = env.oracle.transactions.position_history_len(self.config.number);
                 self.position_request = (history_len, env.leader_epoch(coordinator.id));
                 Some((coordinator.leader, Request::FetchStableOffset(key)))
             }
-            Task::Read => {
+            Step::Read => {
                 let PartitionMetadata { id, leader, leader_epoch, .. } = self.input()?;
                 let position = Offset(self.position?);
                 leader.is_some().then_some((leader, Request::FetchCommitted(id, position, leader_epoch)))
             }
-            Task::AddPartitions => {
+            Step::AddPartitions => {
                 let partitions = self.plan.as_ref()?.partitions.clone();
                 self.coordinator_request(transaction::Request::Add { producer, partitions, version })
             }
-            Task::AddOffsets => {
+            Step::AddOffsets => {
                 let (coordinator, _) = self.input_offset_key()?;
                 let partitions =
                     Partitions::from([(OFFSETS_TOPIC.to_owned(), [coordinator.id.partition.0].into())]);
                 self.coordinator_request(transaction::Request::Add { producer, partitions, version })
             }
-            Task::Write(index) => {
+            Step::Write(index) => {
                 let has_epoch_per_transaction = self.config.has_epoch_per_transaction();
                 let plan =
                     self.plan.as_mut().filter(|plan| plan.may_send(index, has_epoch_per_transaction))?;
@@ -172,7 +172,7 @@ impl Instance {
                 };
                 leader.is_some().then_some((leader, Request::Transaction(request)))
             }
-            Task::CommitOffset => {
+            Step::CommitOffset => {
                 let (coordinator, key) = self.input_offset_key()?;
                 let work = self.plan.as_ref()?.work;
                 let request = TransactionRequest::CommitOffset {
@@ -185,11 +185,11 @@ impl Instance {
                 };
                 Some((coordinator.leader, Request::Transaction(request)))
             }
-            Task::SetBack => {
+            Step::Rewind => {
                 let (coordinator, key) = self.input_offset_key()?;
                 Some((coordinator.leader, Request::CommitOffset(key, self.plan.as_ref()?.work.from, None)))
             }
-            Task::End(is_commit) => self.coordinator_request(transaction::Request::End {
+            Step::End(is_commit) => self.coordinator_request(transaction::Request::End {
                 producer,
                 is_commit,
                 version,
@@ -235,18 +235,13 @@ impl Instance {
         self.base.metadata.data_partitions().last().cloned()
     }
 
-    pub(crate) fn on_response(
-        &mut self,
-        correlation_id: u64,
-        on_response: &Response,
-        env: &mut ClientEnv<'_>,
-    ) {
-        let Some(task) = self.base.complete(correlation_id, on_response) else {
+    pub(crate) fn on_response(&mut self, correlation_id: u64, response: &Response, env: &mut ClientEnv<'_>) {
+        let Some(step) = self.base.complete(correlation_id, response) else {
             return self.send_pending(env);
         };
         // Responses for an abandoned transaction are ignored.
-        if self.tasks.contains(&task) {
-            self.handle_response(task, on_response, env);
+        if self.steps.contains(&step) {
+            self.handle_response(step, response, env);
             self.send_pending(env);
         }
     }
@@ -256,25 +251,25 @@ impl Instance {
         env.trace.note(|| format!("transactor {}, instance {}: {}", self.config.number, self.number, text()));
     }
 
-    fn handle_response(&mut self, task: Task, response: &Response, env: &mut ClientEnv<'_>) {
+    fn handle_response(&mut self, step: Step, response: &Response, env: &mut ClientEnv<'_>) {
         if !matches!(response, Response::FetchedCommitted(..)) {
-            self.note(env, || format!("{task:?} returns {response:?}"));
+            self.note(env, || format!("{step:?} returns {response:?}"));
         }
-        match (task, response) {
-            (Task::Begin(_), Response::Producer(Ok(producer))) => {
+        match (step, response) {
+            (Step::InitProducerId(_), Response::Producer(Ok(producer))) => {
                 env.oracle.count("transactional producers", 1);
                 env.oracle.transactions.on_initialized(self.config.number, *producer);
                 self.producer = Some(*producer);
                 self.sequences.clear();
-                self.complete(task, [Task::FindPosition]);
+                self.complete(step, [Step::FetchPosition]);
             }
-            (Task::FindPosition, Response::Offset(found, epoch)) if *epoch >= self.position_request.1 => {
+            (Step::FetchPosition, Response::Offset(found, epoch)) if *epoch >= self.position_request.1 => {
                 let found = (*found).max(0);
                 env.oracle.check_position(self.config.number, self.position_request.0, found);
                 self.position = Some(found);
-                self.complete(task, [Task::Read]);
+                self.complete(step, [Step::Read]);
             }
-            (Task::Read, Response::FetchedCommitted(batches, aborted)) => {
+            (Step::Read, Response::FetchedCommitted(batches, aborted)) => {
                 let (Some(input), Some(position)) = (self.input(), self.position) else { return };
                 env.oracle.check_committed_fetch(input.id, Offset(position), batches, aborted);
                 let count = env.random.between(1, INPUTS_MAX) as usize;
@@ -283,22 +278,22 @@ impl Instance {
                     None => self.paused_until_us = env.now_us + 20_000,
                 }
             }
-            (Task::Read, Response::OutOfRange(log_start)) => {
+            (Step::Read, Response::OutOfRange(log_start)) => {
                 let (Some(input), Some(position)) = (self.input(), self.position) else { return };
                 env.oracle.check_out_of_range(input.id, Offset(position), *log_start);
                 env.oracle.transactions.on_input_start(self.config.number, log_start.0);
                 self.position = Some(log_start.0);
             }
-            (Task::AddPartitions | Task::AddOffsets, Response::Producer(Ok(_))) => self.complete(task, []),
-            (Task::Write(index), Response::Produced(Ok(offset))) => self.on_written(index, *offset, env),
-            (Task::CommitOffset | Task::SetBack, Response::OffsetCommitted(ErrorCode::NONE)) => {
-                self.complete(task, []);
-                if task == Task::CommitOffset && env.random.one_in(12) {
-                    self.tasks.remove(&Task::End(true));
-                    self.tasks.insert(Task::SetBack);
+            (Step::AddPartitions | Step::AddOffsets, Response::Producer(Ok(_))) => self.complete(step, []),
+            (Step::Write(index), Response::Produced(Ok(offset))) => self.on_written(index, *offset, env),
+            (Step::CommitOffset | Step::Rewind, Response::OffsetCommitted(ErrorCode::NONE)) => {
+                self.complete(step, []);
+                if step == Step::CommitOffset && env.random.one_in(12) {
+                    self.steps.remove(&Step::End(true));
+                    self.steps.insert(Step::Rewind);
                 }
             }
-            (Task::End(is_commit), Response::Producer(Ok(producer))) => {
+            (Step::End(is_commit), Response::Producer(Ok(producer))) => {
                 self.on_transaction_ended(is_commit, *producer, env)
             }
             (
@@ -312,19 +307,19 @@ impl Instance {
     }
 
     /// Completes a step. If no other remains, advances the transaction to its next phase.
-    fn complete<const N: usize>(&mut self, task: Task, next: [Task; N]) {
+    fn complete<const N: usize>(&mut self, step: Step, next: [Step; N]) {
         self.failures = 0;
         if let Some(plan) = &mut self.plan {
-            plan.is_rewound |= task == Task::SetBack;
+            plan.is_rewound |= step == Step::Rewind;
         }
-        self.tasks.remove(&task);
-        self.tasks.extend(next);
-        let Some(plan) = self.plan.as_ref().filter(|_| self.tasks.is_empty()) else { return };
-        self.tasks = match task {
-            Task::AddPartitions => (0..plan.writes.len()).map(Task::Write).collect(),
-            Task::Write(_) if !self.config.has_epoch_per_transaction() => [Task::AddOffsets].into(),
-            Task::AddOffsets => [Task::CommitOffset].into(),
-            _ => [Task::End(true)].into(),
+        self.steps.remove(&step);
+        self.steps.extend(next);
+        let Some(plan) = self.plan.as_ref().filter(|_| self.steps.is_empty()) else { return };
+        self.steps = match step {
+            Step::AddPartitions => (0..plan.writes.len()).map(Step::Write).collect(),
+            Step::Write(_) if !self.config.has_epoch_per_transaction() => [Step::AddOffsets].into(),
+            Step::AddOffsets => [Step::CommitOffset].into(),
+            _ => [Step::End(true)].into(),
         };
     }
 
@@ -341,9 +336,9 @@ impl Instance {
         let outputs: Vec<PartitionMetadata> = outputs.cloned().collect();
         let work = Work { transaction, from, to };
         let plan = Plan::generate(work, producer, &outputs, &mut self.sequences, env);
-        self.tasks = match self.config.has_epoch_per_transaction() {
-            true => (0..plan.writes.len()).map(Task::Write).chain([Task::CommitOffset]).collect(),
-            false => [Task::AddPartitions].into(),
+        self.steps = match self.config.has_epoch_per_transaction() {
+            true => (0..plan.writes.len()).map(Step::Write).chain([Step::CommitOffset]).collect(),
+            false => [Step::AddPartitions].into(),
         };
         self.plan = Some(plan);
         self.failures = 0;
@@ -360,9 +355,9 @@ impl Instance {
         let times_us = (write.invoked_us.unwrap_or_default(), env.now_us);
         let (id, sequence) = (write.partition, (producer.id, write.base_sequence));
         env.oracle.on_transactional_write(plan.work.transaction, id, offset, sequence, times_us);
-        self.complete(Task::Write(index), []);
-        if self.tasks.contains(&Task::End(true)) && env.random.one_in(8) {
-            self.tasks = [Task::End(false)].into();
+        self.complete(Step::Write(index), []);
+        if self.steps.contains(&Step::End(true)) && env.random.one_in(8) {
+            self.steps = [Step::End(false)].into();
         }
     }
 
@@ -372,17 +367,17 @@ impl Instance {
         // Late responses must not be attributed to the next transaction.
         self.base.in_flight.clear();
         self.failures = 0;
-        self.tasks = [Task::FindPosition].into();
+        self.steps = [Step::FetchPosition].into();
         if is_commit && !plan.is_rewound {
             self.position = Some(plan.work.to);
-            self.tasks = [Task::Read].into();
+            self.steps = [Step::Read].into();
         }
         if self.config.has_epoch_per_transaction() {
             self.producer = Some(producer);
             self.sequences.clear();
         } else if !plan.is_fully_written() {
             // The next sequence numbers are unknown, so bump the epoch.
-            self.tasks = [Task::Begin(self.producer)].into();
+            self.steps = [Step::InitProducerId(self.producer)].into();
         }
     }
 
@@ -405,7 +400,7 @@ impl Instance {
         self.failures += 1;
         self.base.needs_metadata = true;
         self.paused_until_us = self.paused_until_us.max(env.now_us + env.random.between(2_000, 40_000));
-        let is_ending = self.tasks.iter().any(|task| matches!(task, Task::End(_)));
+        let is_ending = self.steps.iter().any(|step| matches!(step, Step::End(_)));
         if self.failures > FAILURES_MAX && self.plan.is_some() && !is_ending {
             self.abort();
         }
@@ -414,6 +409,6 @@ impl Instance {
     fn abort(&mut self) {
         self.failures = 0;
         self.base.in_flight.clear();
-        self.tasks = [Task::End(false)].into();
+        self.steps = [Step::End(false)].into();
     }
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use protocol::zookeeper::{Event, EventKind, Request};
 
-use crate::znodes::{Answer, ZnodeHistory};
+use crate::znodes::{Exchange, ZnodeHistory};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum WatchKind {
@@ -41,7 +41,7 @@ impl Watches {
         Request::SetWatches { relative_zxid, paths }
     }
 
-    pub(super) fn on_reply(&mut self, exchange: &Answer<'_>, history: &ZnodeHistory) -> Result<(), String> {
+    pub(super) fn on_reply(&mut self, exchange: &Exchange<'_>, history: &ZnodeHistory) -> Result<(), String> {
         for ((path, kind), last_seen) in &self.0 {
             if kind.last_change(path, exchange.zxid, history)? != *last_seen {
                 return Err(format!("no event about {kind:?} of {path} comes before {exchange:?}"));

@@ -6,7 +6,7 @@ use protocol::zookeeper::{Acl, ErrorCode, Event, Op, OpCode, Reply, Request, xid
 use super::encode_frame;
 use crate::client::ClientEnv;
 use crate::random::Random;
-use crate::znodes::{Answer, stamp};
+use crate::znodes::{Exchange, stamp};
 
 /// The owner of the child with the lowest sequence number holds the lock.
 const LOCK: &str = "/lock";
@@ -94,7 +94,7 @@ impl LockState {
     /// Advances the recipe. Returns whether the lock was released.
     pub(super) fn on_reply(
         &mut self,
-        exchange: &Answer<'_>,
+        exchange: &Exchange<'_>,
         env: &mut ClientEnv<'_>,
     ) -> Result<bool, String> {
         match (&exchange.request, &exchange.reply) {

@@ -32,23 +32,28 @@ impl Cluster {
         assert_eq!(decode_entry(&encode_entry(&snapshot)).unwrap(), snapshot);
     }
 
-    fn step(&mut self, partition_epoch: i32, directory: Uuid, is_suspended: bool) -> Result<(), CoordError> {
+    fn set_directory(
+        &mut self,
+        partition_epoch: i32,
+        directory: Uuid,
+        is_suspended: bool,
+    ) -> Result<(), CoordError> {
         let (id, epoch) = (self.id(), self.epoch(LEADER));
         let replica = ReplicaDirectory { broker: LEADER, directory, is_suspended };
         self.run(|view| set_replica_directory(view, epoch, id, partition_epoch, replica))
     }
 
     fn suspend(&mut self) {
-        self.step(self.state().partition_epoch, self.state().directory_of(LEADER), true).unwrap();
+        self.set_directory(self.state().partition_epoch, self.state().directory_of(LEADER), true).unwrap();
     }
 
     /// Creates a cluster whose only in-sync replica is on `DISK`.
-    fn alone_on_disk() -> Self {
+    fn with_sole_isr_member_on_disk() -> Self {
         let mut cluster = Cluster::with_disk();
         cluster.fence(BROKERS[1]);
         cluster.fence(BROKERS[2]);
         cluster.suspend();
-        cluster.step(cluster.state().partition_epoch, DISK, false).unwrap();
+        cluster.set_directory(cluster.state().partition_epoch, DISK, false).unwrap();
         assert_eq!((cluster.state().leader, cluster.state().directory_of(LEADER)), (LEADER, DISK));
         cluster
     }
@@ -58,21 +63,27 @@ impl Cluster {
 fn a_suspended_replica_is_out_of_the_isr_until_it_is_resumed() {
     let mut cluster = Cluster::with_disk();
     let before = cluster.state();
-    assert!(cluster.step(before.partition_epoch, DISK, false).is_err(), "the replica is not suspended");
+    assert!(
+        cluster.set_directory(before.partition_epoch, DISK, false).is_err(),
+        "the replica is not suspended"
+    );
     cluster.suspend();
     let suspended = cluster.state();
     assert_eq!((suspended.leader, ids(&suspended.in_sync_replicas)), (BROKERS[1], vec![1, 2]));
     assert_eq!(cluster.propose(&BROKERS[..3]), Err(CoordError::IneligibleReplica));
-    assert_eq!(cluster.step(before.partition_epoch, DISK, false), Err(CoordError::InvalidPartitionEpoch));
-    assert!(cluster.step(suspended.partition_epoch, Uuid::from_u128(8), false).is_err());
-    cluster.step(suspended.partition_epoch, DISK, false).unwrap();
+    assert_eq!(
+        cluster.set_directory(before.partition_epoch, DISK, false),
+        Err(CoordError::InvalidPartitionEpoch)
+    );
+    assert!(cluster.set_directory(suspended.partition_epoch, Uuid::from_u128(8), false).is_err());
+    cluster.set_directory(suspended.partition_epoch, DISK, false).unwrap();
     assert!(cluster.state().leader_epoch > suspended.leader_epoch);
     cluster.propose(&BROKERS[..3]).unwrap();
 }
 
 #[test]
 fn a_move_causes_no_unclean_election_and_a_restart_cancels_it() {
-    let mut cluster = Cluster::alone_on_disk();
+    let mut cluster = Cluster::with_sole_isr_member_on_disk();
     cluster.heartbeat(BROKERS[1], false);
     cluster.suspend();
     let id = cluster.id();
@@ -85,7 +96,7 @@ fn a_move_causes_no_unclean_election_and_a_restart_cancels_it() {
 
 #[test]
 fn a_replica_leads_again_if_its_disk_returns_but_not_if_it_is_replaced() {
-    let mut cluster = Cluster::alone_on_disk();
+    let mut cluster = Cluster::with_sole_isr_member_on_disk();
     cluster.restart(LEADER, &[], &[DISK]);
     assert_eq!(cluster.state().leader, BrokerId::NONE);
     cluster.restart(LEADER, &[DISK], &[]);
@@ -99,7 +110,7 @@ fn a_replica_leads_again_if_its_disk_returns_but_not_if_it_is_replaced() {
 
 #[test]
 fn an_unclean_election_prefers_an_outdated_replica_to_one_on_a_replaced_disk() {
-    let mut cluster = Cluster::alone_on_disk();
+    let mut cluster = Cluster::with_sole_isr_member_on_disk();
     cluster.restart(LEADER, &[], &[]);
     cluster.heartbeat(BROKERS[1], false);
     let id = cluster.id();

@@ -284,7 +284,7 @@ fn a_marker_is_retained_until_its_horizon_or_while_it_is_the_producers_last() {
 }
 
 #[test]
-fn damage_is_not_copied() {
+fn a_corrupt_batch_fails_filtering_and_mapping() {
     let input = [batch(options_at(0), &[("a", Some("1"))]), batch(options_at(1), &[("a", Some("2"))])];
     let mut damaged = input.concat();
     let last = damaged.len() - 1;

@@ -10,7 +10,7 @@ use std::rc::Rc;
 
 use broker_engine::controller::commands::submit_with_view;
 use broker_engine::coordinators::operations;
-use broker_engine::remote::{RemoteHost, problem};
+use broker_engine::remote::{RemoteHost, tiering_error};
 use broker_engine::replication::Host;
 use coord::coordinator::Output;
 use coord::metadata::decide::{
@@ -27,17 +27,17 @@ use crate::world::World;
 /// How long the copy of a cluster runs.
 const COPY_DURATION_US: u64 = 8_000_000;
 /// The health check must detect a damaged object within this time, which is one pass of the slowest scrub.
-const DETECTION_US: u64 = 40_000_000;
+const DETECTION_TIMEOUT_US: u64 = 40_000_000;
 
 /// A copy of all disks of a cluster.
-pub(crate) struct Snapshot {
+pub(crate) struct ClusterCopy {
     world: World,
     lease_epoch: u64,
     /// When the copy was started, if it was.
     started_us: Option<u64>,
 }
 
-impl Snapshot {
+impl ClusterCopy {
     pub(super) fn has_started(&self) -> bool {
         self.started_us.is_some()
     }
@@ -45,23 +45,25 @@ impl Snapshot {
 
 impl World {
     /// Injects a tiering fault that leaves the oracle's assumptions intact.
-    pub(crate) fn accident_under_load(&mut self) {
+    pub(crate) fn inject_fault_under_load(&mut self) {
         match self.random.below(4) {
-            0 => self.snapshot_or_start(),
-            _ => self.damage_local_chunk(),
+            0 => self.copy_cluster_or_boot_copy(),
+            _ => self.damage_chunk_with_local_copies(),
         }
     }
 
     /// Copies the cluster's disks, or boots the copy once the original has renewed its backup lease. Before
     /// that, either cluster could acquire the lease.
-    fn snapshot_or_start(&mut self) {
+    fn copy_cluster_or_boot_copy(&mut self) {
         let Some((bucket, backup)) = self.bucket.clone().zip(self.oracle.committed_image.backup().cloned())
         else {
             return;
         };
-        let (now_us, may_copy) =
-            (self.now_us, self.predecessor.is_none() && self.is_intact() && self.has_applied_all_metadata());
-        match &mut self.snapshot {
+        let (now_us, may_copy) = (
+            self.now_us,
+            self.predecessor.is_none() && self.is_intact() && self.is_metadata_fully_committed(),
+        );
+        match &mut self.cluster_copy {
             None if may_copy => {
                 let mut world = World::starting_at(
                     now_us,
@@ -75,15 +77,12 @@ impl World {
                     world.crash(node);
                     world.nodes[node].machine = self.nodes[node].machine.duplicate();
                 }
-                self.snapshot =
-                    Some(Box::new(Snapshot { world, lease_epoch: backup.lease_epoch, started_us: None }));
+                self.cluster_copy =
+                    Some(Box::new(ClusterCopy { world, lease_epoch: backup.lease_epoch, started_us: None }));
             }
-            Some(snapshot)
-                if snapshot.started_us.is_none()
-                    && bucket.borrow().highest_lease() > snapshot.lease_epoch =>
-            {
-                snapshot.started_us = Some(now_us);
-                snapshot.world.restart_without_clients(now_us);
+            Some(copy) if copy.started_us.is_none() && bucket.borrow().highest_lease() > copy.lease_epoch => {
+                copy.started_us = Some(now_us);
+                copy.world.restart_without_clients(now_us);
                 self.trace.note(|| "a copy of the cluster boots".to_owned());
                 self.oracle.count("snapshots started", 1);
             }
@@ -93,15 +92,16 @@ impl World {
 
     /// Whether the metadata log has no uncommitted entries. Otherwise a cluster copy might already contain
     /// the next lease renewal.
-    fn has_applied_all_metadata(&self) -> bool {
+    fn is_metadata_fully_committed(&self) -> bool {
         let status = self.active_controller().and_then(|node| self.quorum_status(node));
         status.is_some_and(|status| status.last_index <= self.oracle.committed_index())
     }
 
     /// Advances the started copy after every event. An operator deletes a topic in the copy, and its oracle
     /// is ignored.
-    pub(crate) fn advance_snapshot(&mut self) {
-        let Some(Snapshot { world, started_us: Some(started_us), .. }) = self.snapshot.as_deref_mut() else {
+    pub(crate) fn advance_cluster_copy(&mut self) {
+        let Some(ClusterCopy { world, started_us: Some(started_us), .. }) = self.cluster_copy.as_deref_mut()
+        else {
             return;
         };
         while world.now_us < self.now_us.min(*started_us + COPY_DURATION_US) {
@@ -143,7 +143,7 @@ impl World {
     /// Damages a chunk whose records all replicas still have. Skipped if replicas can move, because a new
     /// replica would not copy the records, or if a cloned topic or restored cluster may have no other copy of
     /// the records.
-    fn damage_local_chunk(&mut self) {
+    fn damage_chunk_with_local_copies(&mut self) {
         let has_fixed_replicas = self.profile.admin_interval_us.is_none() && !self.profile.rebalances;
         let has_clones =
             self.oracle.committed_image.topics().any(|topic| topic.name.starts_with(super::CLONE_PREFIX));
@@ -187,24 +187,26 @@ impl World {
         self.nodes
             .iter()
             .filter(|node| node.process.is_some())
-            .find_map(|node| problem(&**node.machine.shard()))
+            .find_map(|node| tiering_error(&**node.machine.shard()))
     }
 
     /// Injects two faults into a cluster that has converged, and waits for recovery from each.
-    pub(crate) fn accidents_at_rest(&mut self) {
+    pub(crate) fn inject_faults_when_idle(&mut self) {
         self.oracle.checks_only_bucket = true;
         for _ in 0..2 {
-            let point = self.bucket.as_ref().map_or(0, |bucket| bucket.borrow().newest_number());
+            let point = self.bucket.as_ref().map_or(0, |bucket| bucket.borrow().newest_point_number());
             match self.random.below(4) {
                 0 => self.roll_back_catalogs(),
                 1 => self.lose_log_disks(),
-                2 => self.damage_pack(),
-                _ => self.lose_chunk_temporarily(),
+                2 => self.lose_pack(),
+                _ => self.damage_chunk_temporarily(),
             }
             let recovery_problem = |world: &World| {
                 world.elect_uncleanly();
-                let has_point =
-                    world.bucket.as_ref().is_some_and(|bucket| bucket.borrow().newest_number() > point + 2);
+                let has_point = world
+                    .bucket
+                    .as_ref()
+                    .is_some_and(|bucket| bucket.borrow().newest_point_number() > point + 2);
                 let text = world
                     .tiering_problem()
                     .or_else(|| (!has_point).then(|| "there is no new restore point".to_owned()));
@@ -275,7 +277,7 @@ impl World {
         }
     }
 
-    fn damage_pack(&mut self) {
+    fn lose_pack(&mut self) {
         let packs = self.bucket.as_ref().map(|bucket| bucket.borrow().newest_packs()).unwrap_or_default();
         if let Some(name) = self.random.pick(&packs).cloned() {
             self.bucket.iter().for_each(|bucket| bucket.borrow_mut().lose(&name));
@@ -285,7 +287,7 @@ impl World {
 
     /// Damages the only copy of some records. The health check must fail until an operator restores the
     /// chunk.
-    fn lose_chunk_temporarily(&mut self) {
+    fn damage_chunk_temporarily(&mut self) {
         let mut chunks = self.recent_chunks();
         chunks.retain(|(id, _)| {
             self.oracle
@@ -295,7 +297,7 @@ impl World {
         });
         let Some((id, chunk)) = self.random.pick(&chunks).copied() else { return };
         self.damage_object(&chunk.object.name(id));
-        let deadline_us = self.now_us + DETECTION_US;
+        let deadline_us = self.now_us + DETECTION_TIMEOUT_US;
         let is_done = |world: &World| {
             world.tiering_problem().is_some()
                 || world.incomplete_point().is_none()

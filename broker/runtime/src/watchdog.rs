@@ -32,7 +32,7 @@ const BACKOFF_TICKS_MAX: u32 = 40;
 
 /// The progress and pending work of one shard, updated by the shard and monitored by the watchdog.
 #[derive(Debug, Default)]
-pub struct Pulse {
+pub struct ProgressSignal {
     progress: AtomicU64,
     in_flight: AtomicU64,
     waker: AtomicWaker,
@@ -46,12 +46,12 @@ pub struct Pulse {
 /// Marks work as in flight on this shard until it is dropped.
 #[derive(Debug)]
 pub struct InFlight {
-    pulse: Arc<Pulse>,
+    signal: Arc<ProgressSignal>,
     /// Makes the type `!Sync`: only the shard's thread updates the count.
     _not_sync: PhantomData<Cell<()>>,
 }
 
-impl Pulse {
+impl ProgressSignal {
     /// Records that a task of the shard has run.
     #[inline]
     pub fn record_progress(&self) {
@@ -63,10 +63,10 @@ impl Pulse {
     #[inline]
     pub fn begin_work(self: &Arc<Self>) -> InFlight {
         self.work_started();
-        InFlight { pulse: self.clone(), _not_sync: PhantomData }
+        InFlight { signal: self.clone(), _not_sync: PhantomData }
     }
 
-    /// Like [`Pulse::begin_work`], but must be paired with [`Pulse::work_finished`].
+    /// Like [`ProgressSignal::begin_work`], but must be paired with [`ProgressSignal::work_finished`].
     #[inline]
     pub(super) fn work_started(&self) {
         self.in_flight.fetch_add(1, Ordering::Relaxed);
@@ -88,7 +88,7 @@ impl Pulse {
         .await;
     }
 
-    /// Pings the shard. [`Pulse::pongs`] increases when it responds.
+    /// Pings the shard. [`ProgressSignal::pongs`] increases when it responds.
     pub fn ping(&self) {
         self.waker.wake();
     }
@@ -125,13 +125,13 @@ impl Pulse {
     }
 
     /// The number of times that the watchdog has woken the shard.
-    pub fn guard_wakes(&self) -> u64 {
+    pub fn watchdog_wakes(&self) -> u64 {
         self.wakes.load(Ordering::Relaxed)
     }
 
     /// The number of times that the shard made progress right after the watchdog woke it: an upper bound on
     /// glommio's lost wakeups.
-    pub fn guard_rescues(&self) -> u64 {
+    pub fn watchdog_rescues(&self) -> u64 {
         self.rescues.load(Ordering::Relaxed)
     }
 }
@@ -139,31 +139,31 @@ impl Pulse {
 impl Drop for InFlight {
     #[inline]
     fn drop(&mut self) {
-        self.pulse.work_finished();
+        self.signal.work_finished();
     }
 }
 
 /// The handle of the watchdog thread. Dropping it stops the thread.
 #[derive(Debug)]
-pub struct LivenessGuard {
+pub struct ShardWatchdog {
     stop: Arc<AtomicBool>,
     thread: Option<JoinHandle<()>>,
 }
 
-impl LivenessGuard {
+impl ShardWatchdog {
     /// Starts monitoring the shards.
-    pub fn start(pulses: Vec<Arc<Pulse>>) -> std::io::Result<LivenessGuard> {
+    pub fn start(signals: Vec<Arc<ProgressSignal>>) -> std::io::Result<ShardWatchdog> {
         interrupt::install()?;
         let stop = Arc::new(AtomicBool::new(false));
         let thread = std::thread::Builder::new().name("liveness-guard".into()).spawn({
             let stop = stop.clone();
-            move || watch(&pulses, &stop)
+            move || watch(&signals, &stop)
         })?;
-        Ok(LivenessGuard { stop, thread: Some(thread) })
+        Ok(ShardWatchdog { stop, thread: Some(thread) })
     }
 }
 
-impl Drop for LivenessGuard {
+impl Drop for ShardWatchdog {
     fn drop(&mut self) {
         self.stop.store(true, Ordering::Relaxed);
         if let Some(thread) = self.thread.take() {
@@ -184,12 +184,12 @@ struct ShardMonitor {
 
 impl ShardMonitor {
     /// Checks the shard's progress, and returns whether to wake it.
-    fn tick(&mut self, pulse: &Pulse) -> bool {
-        let progress = pulse.progress();
+    fn tick(&mut self, signal: &ProgressSignal) -> bool {
+        let progress = signal.progress();
         let has_progressed = std::mem::replace(&mut self.progress, progress) != progress;
-        if has_progressed || !pulse.has_work() {
+        if has_progressed || !signal.has_work() {
             if has_progressed && std::mem::take(&mut self.woken) {
-                pulse.rescues.fetch_add(1, Ordering::Relaxed);
+                signal.rescues.fetch_add(1, Ordering::Relaxed);
             }
             *self = ShardMonitor { progress, ..ShardMonitor::default() };
             return false;
@@ -206,18 +206,18 @@ impl ShardMonitor {
     }
 }
 
-fn watch(pulses: &[Arc<Pulse>], stop: &AtomicBool) {
-    let mut monitors: Vec<ShardMonitor> = pulses.iter().map(|_| ShardMonitor::default()).collect();
+fn watch(signals: &[Arc<ProgressSignal>], stop: &AtomicBool) {
+    let mut monitors: Vec<ShardMonitor> = signals.iter().map(|_| ShardMonitor::default()).collect();
     while !stop.load(Ordering::Relaxed) {
         let before: u64 = monitors.iter().map(|monitor| monitor.progress).sum();
-        for (pulse, monitor) in pulses.iter().zip(&mut monitors) {
-            if monitor.tick(pulse) {
-                pulse.wakes.fetch_add(1, Ordering::Relaxed);
-                pulse.wake();
+        for (signal, monitor) in signals.iter().zip(&mut monitors) {
+            if monitor.tick(signal) {
+                signal.wakes.fetch_add(1, Ordering::Relaxed);
+                signal.wake();
             }
         }
         let after: u64 = monitors.iter().map(|monitor| monitor.progress).sum();
-        let busy = before != after || pulses.iter().any(|pulse| pulse.has_work());
+        let busy = before != after || signals.iter().any(|signal| signal.has_work());
         std::thread::park_timeout(if busy { TICK } else { IDLE_TICK });
     }
 }
@@ -228,21 +228,21 @@ mod tests {
 
     #[test]
     fn a_stalled_shard_with_work_is_woken_with_backoff() {
-        let pulse = Arc::new(Pulse::default());
+        let signal = Arc::new(ProgressSignal::default());
         let mut monitor = ShardMonitor::default();
-        pulse.record_progress();
-        let work = pulse.begin_work();
-        assert!(!monitor.tick(&pulse), "the shard just made progress");
-        let woken: Vec<u32> = (0..30).filter(|_| monitor.tick(&pulse)).collect();
+        signal.record_progress();
+        let work = signal.begin_work();
+        assert!(!monitor.tick(&signal), "the shard just made progress");
+        let woken: Vec<u32> = (0..30).filter(|_| monitor.tick(&signal)).collect();
         assert_eq!(woken, [0, 2, 5, 10, 19]);
-        pulse.record_progress();
-        assert!(!monitor.tick(&pulse));
-        assert!(monitor.tick(&pulse), "progress resets the backoff");
+        signal.record_progress();
+        assert!(!monitor.tick(&signal));
+        assert!(monitor.tick(&signal), "progress resets the backoff");
         drop(work);
-        pulse.inbox().raise();
-        assert!(!monitor.tick(&pulse) || monitor.woken);
-        assert!((0..50).any(|_| monitor.tick(&pulse)), "an unread message counts as work");
-        let pulse = Pulse::default();
-        assert!((0..100).all(|_| !monitor.tick(&pulse)), "an idle shard is not woken");
+        signal.inbox().raise();
+        assert!(!monitor.tick(&signal) || monitor.woken);
+        assert!((0..50).any(|_| monitor.tick(&signal)), "an unread message counts as work");
+        let signal = ProgressSignal::default();
+        assert!((0..100).all(|_| !monitor.tick(&signal)), "an idle shard is not woken");
     }
 }

@@ -8,7 +8,8 @@ use futures::{StreamExt, stream};
 
 use super::codec::{Document, FormatError};
 use super::{
-    Bucket, PackId, PackIndex, Piece, Point, PointId, Points, RemoteError, SavedLog, retry_on_damage,
+    Bucket, PackId, PackIndex, Piece, RemoteError, RestorePoint, RestorePointId, RestorePoints, SavedLog,
+    retry_on_damage,
 };
 use crate::TopicIdPartition;
 
@@ -20,7 +21,7 @@ const CONCURRENT_REQUESTS: usize = 8;
 
 /// A handle to one backup in a bucket.
 #[derive(Clone, Copy)]
-pub struct Archive<'a> {
+pub struct BackupStore<'a> {
     pub bucket: &'a dyn Bucket,
     /// The randomly chosen id of the backup.
     pub id: u64,
@@ -38,17 +39,17 @@ pub struct SavedLogs {
     /// One error per pack without a readable index. The logs saved in such a pack may be absent from `logs`,
     /// or end too early.
     pub lost_packs: Vec<RemoteError>,
-    /// The pack sizes to pass to [`Archive::read`].
+    /// The pack sizes to pass to [`BackupStore::read`].
     pub sizes: PackSizes,
 }
 
-impl Archive<'_> {
+impl BackupStore<'_> {
     pub(super) fn directory(&self, kind: &str) -> String {
         format!("{kind}/{:016x}", self.id)
     }
 
     /// The name of a point's object.
-    pub fn point_name(&self, id: &PointId) -> String {
+    pub fn point_name(&self, id: &RestorePointId) -> String {
         format!("{}/{}", self.directory("points"), id.file())
     }
 
@@ -58,21 +59,25 @@ impl Archive<'_> {
     }
 
     /// Lists the restore points of the backup.
-    pub async fn points(&self) -> Result<Points, RemoteError> {
-        Ok(Points::new(
-            self.bucket.list(&self.directory("points")).await?.iter().filter_map(|file| PointId::parse(file)),
+    pub async fn points(&self) -> Result<RestorePoints, RemoteError> {
+        Ok(RestorePoints::new(
+            self.bucket
+                .list(&self.directory("points"))
+                .await?
+                .iter()
+                .filter_map(|file| RestorePointId::parse(file)),
         ))
     }
 
     /// Downloads and validates a restore point.
-    pub async fn point(&self, id: PointId) -> Result<Point, RemoteError> {
+    pub async fn point(&self, id: RestorePointId) -> Result<RestorePoint, RemoteError> {
         let name = self.point_name(&id);
-        let point: Point = self.document(&name, POINT_BYTES_MAX).await?;
+        let point: RestorePoint = self.read_document(&name, POINT_BYTES_MAX).await?;
         (point.id == id).then_some(point).ok_or(RemoteError::Corrupt(name, FormatError::Content))
     }
 
     /// Uploads a restore point. Fails if it would be too large to read back.
-    pub async fn put_point(&self, point: &Point) -> Result<(), RemoteError> {
+    pub async fn put_point(&self, point: &RestorePoint) -> Result<(), RemoteError> {
         let (name, bytes) = (self.point_name(&point.id), point.to_bytes());
         if bytes.len() > POINT_BYTES_MAX {
             let cause = format!("it has {} bytes, and the limit is {POINT_BYTES_MAX}", bytes.len());
@@ -82,7 +87,11 @@ impl Archive<'_> {
     }
 
     /// Reads a whole object. An object larger than `max_bytes` counts as corrupt and is not downloaded.
-    pub(super) async fn document<T: Document>(&self, name: &str, max_bytes: usize) -> Result<T, RemoteError> {
+    pub(super) async fn read_document<T: Document>(
+        &self,
+        name: &str,
+        max_bytes: usize,
+    ) -> Result<T, RemoteError> {
         retry_on_damage(async || {
             let bytes = self.bucket.get(name, max_bytes).await?.ok_or(FormatError::Content);
             bytes
@@ -93,7 +102,7 @@ impl Archive<'_> {
     }
 
     /// Returns the decrypted metadata snapshot of a point.
-    pub fn metadata(&self, point: &Point) -> Result<Bytes, RemoteError> {
+    pub fn metadata(&self, point: &RestorePoint) -> Result<Bytes, RemoteError> {
         self.decrypted(&self.point_name(&point.id), point.metadata.clone(), point.is_encrypted)
     }
 
@@ -107,10 +116,10 @@ impl Archive<'_> {
 
     /// Returns the packs of a point. A partial point also needs the packs of earlier points, back to the last
     /// complete one.
-    async fn packs(&self, point: &Point) -> Result<BTreeSet<PackId>, RemoteError> {
+    async fn packs(&self, point: &RestorePoint) -> Result<BTreeSet<PackId>, RemoteError> {
         let mut packs: BTreeSet<_> = point.packs.iter().copied().collect();
         if !point.id.is_complete {
-            let Points { expired, kept } = self.points().await?.for_owner(point.id.owner);
+            let RestorePoints { expired, kept } = self.points().await?.for_owner(point.id.owner);
             for id in expired.into_iter().chain(kept).rev().filter(|id| *id < point.id) {
                 match self.point(id).await {
                     // Skip a damaged point: earlier points list most of the same packs.
@@ -141,11 +150,11 @@ impl Archive<'_> {
     }
 
     /// The names of the points before `horizon` whose writes were interrupted.
-    pub async fn unfinished_points(&self, horizon: PointId) -> Result<Vec<String>, RemoteError> {
+    pub async fn unfinished_points(&self, horizon: RestorePointId) -> Result<Vec<String>, RemoteError> {
         let files = self.bucket.list_unfinished(&self.directory("points")).await?;
         Ok(files
             .iter()
-            .filter_map(|file| PointId::parse(file))
+            .filter_map(|file| RestorePointId::parse(file))
             .filter(|id| *id < horizon)
             .map(|id| self.point_name(&id))
             .collect())
@@ -179,7 +188,7 @@ impl Archive<'_> {
     /// Returns the saved logs of the partitions that `is_wanted` selects.
     pub async fn logs(
         &self,
-        point: &Point,
+        point: &RestorePoint,
         is_wanted: impl Fn(&TopicIdPartition) -> bool,
     ) -> Result<SavedLogs, RemoteError> {
         let (packs, sizes) = (self.packs(point).await?, self.pack_sizes().await?);
@@ -203,7 +212,7 @@ impl Archive<'_> {
         let start = point.id.unused_offset();
         logs.extend(
             point
-                .uncut
+                .unknown_end_partitions
                 .iter()
                 .filter(|id| is_wanted(id))
                 .map(|id| (*id, SavedLog { start, end: start, ..SavedLog::default() })),
@@ -263,12 +272,12 @@ impl Archive<'_> {
         verified.collect()
     }
 
-    /// The names of the owner's packs that neither the [horizon](Points::horizon) nor a later point needs.
-    /// Without a horizon, returns all of the owner's packs.
+    /// The names of the owner's packs that neither the [horizon](RestorePoints::horizon) nor a later point
+    /// needs. Without a horizon, returns all of the owner's packs.
     pub async fn packs_before(
         &self,
         owner: u64,
-        horizon: Option<PointId>,
+        horizon: Option<RestorePointId>,
     ) -> Result<Vec<String>, RemoteError> {
         let mut files = self.all_packs().await?;
         files.retain(|file| file.starts_with(&format!("{owner:016x}-")));
@@ -281,7 +290,7 @@ impl Archive<'_> {
     }
 
     /// The names of the packs and leases of all owners before `owner`.
-    pub async fn leftovers_before(&self, owner: u64) -> Result<Vec<String>, RemoteError> {
+    pub async fn objects_of_earlier_owners(&self, owner: u64) -> Result<Vec<String>, RemoteError> {
         let (mut packs, mut leases) =
             (self.all_packs().await?, self.bucket.list(&self.directory("leases")).await?);
         for files in [&mut packs, &mut leases] {
