@@ -17,13 +17,13 @@ use crate::quorum::journal::{EntryKind, JournalSnapshot, Vote};
 use crate::quorum::{JournalRecord, LogPosition, Members, RecoveredState};
 use crate::types::{BrokerId, LeaderEpoch};
 
-/// The bits of a log index above these count the recoveries.
+/// The number of low bits of a log index that count entries. The higher bits count recoveries.
 const INDEX_BITS: u32 = 40;
 const TERM_JUMP: u64 = 1 << 20;
 
 /// The UUID version that marks a broker's incarnation id as possibly outdated: the broker may have registered
 /// again in a lost entry.
-pub const RECOVERED_ID: Version = Version::Sha1;
+pub const RECOVERED_ID_VERSION: Version = Version::Sha1;
 
 /// How many recoveries precede the entry at `index`.
 pub fn recoveries_before(index: u64) -> u64 {
@@ -54,8 +54,8 @@ pub struct Survivor {
     pub members: Members,
     /// The metadata as of `last`.
     pub image: MetadataImage,
-    /// The reason why the entry after `last` cannot be applied: a leader that was restored from a backup has
-    /// appended to a history that it did not have.
+    /// The replay error of the entry after `last`, if any. It occurs if a leader that was restored from a
+    /// backup appended an entry that conflicts with this log.
     pub conflict: Option<String>,
     term: u64,
 }
@@ -134,7 +134,8 @@ fn after_recovery(mut record: MetadataRecord) -> MetadataRecord {
         MetadataRecord::RegisterBroker(broker) => {
             broker.fenced = true;
             if broker.incarnation_id.get_version() == Some(Version::Custom) {
-                let id = Builder::from_bytes(broker.incarnation_id.into_bytes()).with_version(RECOVERED_ID);
+                let id = Builder::from_bytes(broker.incarnation_id.into_bytes())
+                    .with_version(RECOVERED_ID_VERSION);
                 broker.incarnation_id = id.into_uuid();
             }
         }

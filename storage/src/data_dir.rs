@@ -12,8 +12,8 @@ use std::{
 
 const LOGGER: &str = "storage::data_dir";
 
-/// A version of everything that nodes store and exchange. A directory has the lowest one that describes its
-/// contents.
+/// The version of the formats that nodes store and exchange. A data directory is marked with the lowest
+/// version that can read its contents.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct FormatVersion(pub u32);
 
@@ -181,7 +181,8 @@ pub fn check(path: &Path) -> Result<(), DataDirError> {
     Ok(())
 }
 
-/// False if the format file has to be written.
+/// Returns whether the directory has a valid format file, or false if one must be written. Fails if the
+/// directory is unusable.
 fn has_format(path: &Path) -> Result<bool, DataDirError> {
     let io_error = |source| DataDirError::Io { path: path.to_owned(), source };
     let read = fs::read(path.join(FORMAT_FILE)).map(|bytes| parse_format(&String::from_utf8_lossy(&bytes)));
@@ -207,7 +208,7 @@ fn has_format(path: &Path) -> Result<bool, DataDirError> {
                 // The container image has these mount points in `/var/lib/kafka` and `/bitnami/kafka`.
                 let is_unused = (name == "data" || name == "logs")
                     && fs::read_dir(path.join(&name)).is_ok_and(|mut entries| entries.next().is_none());
-                if !is_harmless && !is_unused && !is_configuration(&name) {
+                if !is_harmless && !is_unused && !is_operator_file(&name) {
                     // This broker writes its own `meta.properties` only after the format file.
                     let is_kafka_dir = path.join("meta.properties").exists();
                     let foreign = if is_kafka_dir { DataDirError::KafkaData } else { DataDirError::Foreign };
@@ -219,8 +220,9 @@ fn has_format(path: &Path) -> Result<bool, DataDirError> {
     }
 }
 
-/// Operators may keep the configuration, the broker's log output and the ready file in the data directory.
-fn is_configuration(name: &OsStr) -> bool {
+/// Returns whether a file may be the configuration, the broker's log output or the ready file, which
+/// operators may keep in the data directory.
+fn is_operator_file(name: &OsStr) -> bool {
     let extension = Path::new(name).extension().and_then(OsStr::to_str).unwrap_or_default();
     name != "meta.properties" && ["properties", "toml", "json", "log"].contains(&extension)
 }

@@ -1,4 +1,5 @@
-//! One shard's data on disk. No sockets, no clock, no executor in a public signature except the real disk.
+//! One shard's data on disk. Opens no sockets, and only the real disk reads a clock or depends on an
+//! executor.
 //!
 //! | module | owns |
 //! |---|---|
@@ -38,7 +39,7 @@ pub mod types;
 pub mod wake;
 pub mod window;
 
-pub use clock::{MonotonicMs, ProvenWallClockMs, WallClockMs};
+pub use clock::{MonotonicMs, ValidatedWallClockMs, WallClockMs};
 pub use config::LogConfig;
 pub use error::{DiskError, DiskOperation, JournalError, StorageError};
 pub use read_outcome::ReadOutcome;

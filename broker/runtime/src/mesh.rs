@@ -1,5 +1,4 @@
-//! Calls between shards: a closure is sent to the target shard, and its output is sent back. All cross-shard
-//! traffic goes through this module.
+//! Calls between shards: a closure is sent to the target shard, and its output is sent back.
 //!
 //! Each ordered pair of shards has one queue, so calls from one shard to another start in the order in which
 //! they were made. A queue never blocks its sender, and is bounded indirectly: requests in flight are charged
@@ -25,10 +24,10 @@ use std::task::{Context, Poll, Waker};
 use futures::future::{Either, LocalBoxFuture};
 use tokio::sync::oneshot;
 
-use crate::guard::Pulse;
 use crate::placement::ShardId;
+use crate::watchdog::ProgressSignal;
 
-/// With this many calls in flight to one shard, no more requests are read from sockets.
+/// The number of calls in flight to one shard at which the calling shard stops reading requests from sockets.
 pub const IN_FLIGHT_MAX: usize = 4096;
 
 /// The number of messages handled before yielding to the shard's other tasks.
@@ -40,7 +39,7 @@ type Message<S> = Box<dyn FnOnce(&Rc<S>) + Send>;
 struct Inbox<S> {
     queues: Vec<Mutex<VecDeque<Message<S>>>>,
     /// Holds the inbox signal, which a sender raises after queuing and the receiver clears before draining.
-    pulse: Arc<Pulse>,
+    progress_signal: Arc<ProgressSignal>,
 }
 
 impl<S> Inbox<S> {
@@ -50,7 +49,7 @@ impl<S> Inbox<S> {
 
     fn push_to(&self, queue: usize, message: Message<S>) {
         self.queues[queue].lock().expect("no panic while locked").push_back(message);
-        self.pulse.inbox().raise();
+        self.progress_signal.inbox().raise();
     }
 }
 
@@ -96,14 +95,14 @@ pub struct MeshStats {
     pub in_flight: u64,
 }
 
-/// Creates a mesh. Element `n` of the result and of `pulses` belongs to shard `n`.
-pub fn mesh<S>(pulses: &[Arc<Pulse>]) -> Vec<MeshBuilder<S>> {
-    let shards = pulses.len();
-    let inbox = |pulse: &Arc<Pulse>| Inbox {
+/// Creates a mesh. Element `n` of the result and of `progress_signals` belongs to shard `n`.
+pub fn mesh<S>(progress_signals: &[Arc<ProgressSignal>]) -> Vec<MeshBuilder<S>> {
+    let shards = progress_signals.len();
+    let inbox = |progress_signal: &Arc<ProgressSignal>| Inbox {
         queues: (0..=shards).map(|_| Mutex::new(VecDeque::new())).collect(),
-        pulse: pulse.clone(),
+        progress_signal: progress_signal.clone(),
     };
-    let inboxes: Arc<[Inbox<S>]> = pulses.iter().map(inbox).collect();
+    let inboxes: Arc<[Inbox<S>]> = progress_signals.iter().map(inbox).collect();
     (0..shards).map(|id| MeshBuilder { id: ShardId(id), inboxes: inboxes.clone() }).collect()
 }
 
@@ -182,8 +181,8 @@ impl<S: HasMesh> Mesh<S> {
         increment(&self.counters.calls);
         increment_by(&self.in_flight[target.0], 1);
         let (sender, receiver) = oneshot::channel();
-        // The liveness guard counts the call as work until the response is consumed.
-        let work = self.pulse().begin_work();
+        // The shard watchdog counts the call as work until the response is consumed.
+        let work = self.progress_signal().begin_work();
         let response = async move {
             let _work = work;
             receive(receiver).await
@@ -222,8 +221,8 @@ impl<S: HasMesh> Mesh<S> {
         call_each(self.shards(), f, |target, f| self.call(target, f)).await
     }
 
-    fn pulse(&self) -> &Arc<Pulse> {
-        &self.inboxes[self.id.0].pulse
+    fn progress_signal(&self) -> &Arc<ProgressSignal> {
+        &self.inboxes[self.id.0].progress_signal
     }
 
     fn on_response(&self, target: ShardId) {
@@ -260,8 +259,8 @@ impl<S: HasMesh> Mesh<S> {
     /// Waits for messages and handles the queued ones, yielding after every [`BATCH_MAX`].
     async fn drain_inbox(&self, state: &Rc<S>) {
         let inbox = &self.inboxes[self.id.0];
-        inbox.pulse.inbox().raised().await;
-        inbox.pulse.record_progress();
+        inbox.progress_signal.inbox().raised().await;
+        inbox.progress_signal.record_progress();
         increment(&self.counters.wakes);
         let mut handled = 0;
         for queue in &inbox.queues {
@@ -275,8 +274,8 @@ impl<S: HasMesh> Mesh<S> {
                 message(state);
                 handled += 1;
                 if handled % BATCH_MAX == 0 {
-                    // Messages may remain, and the liveness guard must see them as pending.
-                    inbox.pulse.inbox().raise();
+                    // Messages may remain, and the shard watchdog must see them as pending.
+                    inbox.progress_signal.inbox().raise();
                     crate::yield_now().await;
                 }
             }
@@ -304,8 +303,8 @@ impl<R: Send + 'static> Caller<R> {
     /// Starts `future` on this shard, and sends its output to the calling shard.
     fn respond<S: HasMesh + 'static>(self, state: &Rc<S>, future: LocalBoxFuture<'static, R>) {
         let Caller { origin, sender } = self;
-        // The liveness guard counts the call as work until the response is sent.
-        let work = state.mesh().pulse().begin_work();
+        // The shard watchdog counts the call as work until the response is sent.
+        let work = state.mesh().progress_signal().begin_work();
         let state = Rc::clone(state);
         run_eagerly(future, move |output| {
             let responder = state.mesh().id;
@@ -320,8 +319,8 @@ impl<R: Send + 'static> Caller<R> {
     }
 }
 
-/// The only place that knows the type of a call's future. The compiler copies a future's code into every
-/// codegen unit that polls it by its type.
+/// Calls `f` and erases the type of its future. The compiler copies a future's code into every codegen unit
+/// that polls it by its concrete type.
 #[inline(never)]
 fn boxed<S, Fut: Future + 'static>(
     f: impl FnOnce(&Rc<S>) -> Fut,
@@ -346,7 +345,7 @@ fn run_eagerly<R: 'static>(future: LocalBoxFuture<'static, R>, on_complete: impl
     }
 }
 
-/// Never completes if the other shard has stopped.
+/// Waits for a response. Never completes if the other shard has stopped.
 async fn receive<R>(receiver: oneshot::Receiver<R>) -> R {
     match receiver.await {
         Ok(output) => output,
@@ -367,7 +366,7 @@ mod tests {
     use std::future::poll_fn;
 
     use super::*;
-    use crate::{LivenessGuard, join_all, spawn_executor};
+    use crate::{ShardWatchdog, join_all, spawn_executor};
 
     struct State {
         mesh: Mesh<State>,
@@ -386,15 +385,15 @@ mod tests {
         F: FnOnce(Rc<State>) -> Fut + Send + 'static,
         Fut: Future<Output = ()> + 'static,
     {
-        let pulses: Vec<Arc<Pulse>> = (0..shards).map(|_| Arc::default()).collect();
+        let progress_signals: Vec<Arc<ProgressSignal>> = (0..shards).map(|_| Arc::default()).collect();
         // glommio occasionally loses a wakeup on a loaded machine.
-        let guard = LivenessGuard::start(pulses.clone()).expect("a thread");
-        let mut builders = mesh::<State>(&pulses).into_iter();
+        let watchdog = ShardWatchdog::start(progress_signals.clone()).expect("a thread");
+        let mut builders = mesh::<State>(&progress_signals).into_iter();
         let first = builders.next().expect("at least one shard");
         let start = |builder: MeshBuilder<State>| {
             let state = Rc::new(State { mesh: builder.build(), seen: RefCell::default() });
             state.mesh.attach(&state);
-            crate::spawn(state.mesh.pulse().clone().run());
+            crate::spawn(state.mesh.progress_signal().clone().run());
             crate::spawn(state.mesh.run());
             state
         };
@@ -412,9 +411,12 @@ mod tests {
         let test_thread = spawn_executor(Default::default(), move || async move { test(start(first)).await });
         test_thread.expect("an executor").join().expect("the test passes");
         stop.send_replace(true);
-        println!("guard: {} wakes", pulses.iter().map(|pulse| pulse.guard_wakes()).sum::<u64>());
-        drop(guard);
-        others.into_iter().for_each(|other| other.join().expect("an orderly end"));
+        println!(
+            "watchdog: {} wakes",
+            progress_signals.iter().map(|progress_signal| progress_signal.watchdog_wakes()).sum::<u64>()
+        );
+        drop(watchdog);
+        others.into_iter().for_each(|other| other.join().expect("a clean exit"));
     }
 
     #[test]

@@ -9,7 +9,7 @@ use std::convert::Infallible;
 
 use bytes::Bytes;
 use protocol::{EncodeError, ErrorCode};
-use storage::clock::{MonotonicMs, ProvenWallClockMs, WallClockMs};
+use storage::clock::{MonotonicMs, ValidatedWallClockMs, WallClockMs};
 
 use crate::security::AccessRights;
 
@@ -20,8 +20,9 @@ pub struct Now {
     pub monotonic: MonotonicMs,
     /// The clock for timestamps in records. May jump backwards.
     pub wall: WallClockMs,
-    /// The clock for the expiration of committed offsets.
-    pub proven: ProvenWallClockMs,
+    /// The clock for time-based deletion, such as offset expiration and record TTLs: the wall clock,
+    /// validated against the monotonic clock so that a forward jump takes effect only after a delay.
+    pub validated: ValidatedWallClockMs,
 }
 
 /// A producer id with its epoch.

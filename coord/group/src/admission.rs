@@ -10,8 +10,8 @@ use super::coordinator::GroupCoordinator;
 use super::group::Group;
 use super::memory::{self, Claimant, Growth, Pool};
 
-/// Metadata up to this length may always replace that of a committed offset: Kafka Streams varies it with
-/// every commit.
+/// The length up to which an existing offset's metadata may grow without a memory check. Kafka Streams
+/// changes the metadata with every commit.
 const SHORT_METADATA_BYTES: usize = 64;
 
 /// The memory that the partitions of one commit have claimed so far.
@@ -22,7 +22,7 @@ pub(super) struct CommitClaim<'a> {
     offset_bytes: usize,
     /// For each pool, whether this commit has already requested memory from it.
     has_requested: [bool; Pool::ALL.len()],
-    /// The topic of the latest new offset; its cost and that of the group are claimed.
+    /// The topic of the latest new offset. The overhead of this topic and of the group is already claimed.
     topic: Option<&'a str>,
 }
 
@@ -33,7 +33,7 @@ impl CommitClaim<'_> {
 }
 
 impl GroupCoordinator {
-    /// Publishes this coordinator's sizes to the others of its shard.
+    /// Reports this coordinator's memory usage to the pools that the shard's coordinators share.
     pub(super) fn account_memory(&mut self) {
         self.memory.set(Pool::Offsets, self.groups.group_bytes() + self.offsets.bytes() + self.share.bytes);
         self.memory.set(Pool::PendingOffsets, self.pending.bytes());
@@ -45,16 +45,16 @@ impl GroupCoordinator {
     }
 
     /// A group's usage of a pool. For offsets this visits each of them, so call it at most once per request.
-    fn holding(&self, pool: Pool, group_id: &str) -> GroupUsage {
-        let (bytes, promised_bytes) = match pool {
+    fn group_usage(&self, pool: Pool, group_id: &str) -> GroupUsage {
+        let (bytes, pending_bytes) = match pool {
             Pool::Members => (self.groups.get(group_id).map_or(0, |group| group.member_bytes(group_id)), 0),
             Pool::PendingOffsets => (self.pending.group_bytes(group_id), 0),
             Pool::Offsets => {
-                let own = self.groups.get(group_id).map_or(0, |group| group.base_bytes(group_id));
-                (own + self.offsets.group_bytes(group_id), self.pending.group_bytes(group_id))
+                let base_bytes = self.groups.get(group_id).map_or(0, |group| group.base_bytes(group_id));
+                (base_bytes + self.offsets.group_bytes(group_id), self.pending.group_bytes(group_id))
             }
         };
-        GroupUsage { bytes, pending_bytes: promised_bytes }
+        GroupUsage { bytes, pending_bytes }
     }
 
     pub(super) fn admits(&self, pool: Pool, growth: Growth, group_id: &str) -> bool {
@@ -63,7 +63,7 @@ impl GroupCoordinator {
             pool,
             growth,
             claimant,
-            || Some(self.holding(pool, group_id)),
+            || Some(self.group_usage(pool, group_id)),
             self.now.monotonic,
         )
     }
@@ -76,18 +76,19 @@ impl GroupCoordinator {
         // Once the request has been granted something, the group's size no longer matches what was charged
         // for it.
         let is_first = !std::mem::replace(&mut claim.has_requested[pool as usize], true);
-        let holding = || is_first.then(|| self.holding(pool, group_id));
-        self.memory.shard.admits(pool, growth, claimant, holding, self.now.monotonic)
+        let usage = || is_first.then(|| self.group_usage(pool, group_id));
+        self.memory.shard.admits(pool, growth, claimant, usage, self.now.monotonic)
     }
 
-    /// Whether members may grow by this much, and their group be created if it does not exist.
+    /// Whether there is memory for `growth` of the members, and for the group if it is new.
     pub(super) fn admits_members(&self, group_id: &str, growth: Growth) -> bool {
         let new_group = Growth::New(memory::group_bytes(group_id));
         (self.groups.contains_key(group_id) || self.admits(Pool::Offsets, new_group, group_id))
             && self.admits(Pool::Members, growth, group_id)
     }
 
-    /// Whether a streams group's topology may grow by this much. Like offsets, it outlives the members.
+    /// Whether a streams group's topology may grow by `bytes`. It is charged to the offsets pool, because it
+    /// outlives the members.
     pub(super) fn admits_topology(&self, group_id: &str, bytes: usize) -> bool {
         self.admits(Pool::Offsets, Growth::New(bytes), group_id)
     }
@@ -111,7 +112,7 @@ impl GroupCoordinator {
         let protocol_bytes =
             protocols.map(|protocol| memory::protocol_bytes(&protocol.name, &protocol.metadata)).sum();
         let existing = match self.groups.get(group_id) {
-            // The consumer protocol checks the outcome of its decision.
+            // A consumer group checks its resulting size later, in `check_memory`.
             Some(Group::Consumer(group)) if !group.is_empty() => {
                 return self.admits_subscription(group_id, protocol_bytes);
             }
@@ -157,14 +158,14 @@ impl GroupCoordinator {
         metadata: &str,
     ) -> Result<(), ErrorCode> {
         // Every record repeats the group id, so a request can be far smaller than its records.
-        let own_bytes = memory::pending_offset_bytes(group_id, topic, metadata);
-        let record_bytes = claim.record_bytes + own_bytes;
+        let entry_bytes = memory::pending_offset_bytes(group_id, topic, metadata);
+        let record_bytes = claim.record_bytes + entry_bytes;
         if record_bytes > self.memory.shard.limit_bytes(Pool::Offsets) {
             return Err(ErrorCode::INVALID_COMMIT_OFFSET_SIZE);
         }
         // Retriable: other transactions end soon.
         if claim.is_transactional
-            && !self.admits_offset(claim, Pool::PendingOffsets, Growth::New(own_bytes), group_id)
+            && !self.admits_offset(claim, Pool::PendingOffsets, Growth::New(entry_bytes), group_id)
         {
             return Err(ErrorCode::COORDINATOR_NOT_AVAILABLE);
         }
@@ -306,7 +307,7 @@ mod tests {
     }
 
     #[test]
-    fn aborted_offsets_do_not_use_up_a_principal_s_reserve() {
+    fn aborted_offsets_do_not_exhaust_the_reserve_of_a_principal() {
         let memory = Rc::new(GroupMemory::new(4 * SHARD_BYTES));
         let mut harness = limited(Harness::new(), &memory);
         harness.principal = Some(Principal::user("greedy"));

@@ -2,7 +2,7 @@
 //!
 //! - [`image`]: [`MetadataImage`], the current state, which only `replay` changes;
 //! - [`partition`]: [`PartitionImage`], one partition's state, and the rules for leader and ISR changes;
-//! - [`deletions`]: the ids of deleted topics; [`lineage`]: the controllers that have written the records;
+//! - [`deletions`]: the ids of deleted topics; [`lineage`]: the history of active controllers;
 //! - [`record`]: [`MetadataRecord`], and the table of record types;
 //! - [`entry`]: the binary format of log entries;
 //! - [`decide`]: pure functions from (image, command) to (records, reply);
@@ -36,7 +36,7 @@ pub mod slots;
 pub mod snapshot;
 pub mod stats;
 
-pub use backup::{Backup, Restoring};
+pub use backup::{Backup, ActiveRestore};
 pub use conflict::Conflict;
 pub use decide::{DecideContext, Decision};
 pub use entry::{decode_entry, encode_entry};
@@ -45,5 +45,5 @@ pub use image::{
     BrokerRegistration, Endpoint, MetadataImage, NodeDirectory, ReplayError, SecurityImage, TopicImage,
 };
 pub use log_dirs::{LogDirs, PRIMARY_DIRECTORY, ReplicaDirectory};
-pub use partition::{IsrProposal, PartitionImage, PartitionRules, ReplicaCondition};
+pub use partition::{IsrProposal, PartitionImage, ReplicaCondition, TransitionContext};
 pub use record::MetadataRecord;

@@ -7,7 +7,7 @@
 //!                               | unless removed: salt bytes | iterations u32 | stored_key bytes | server_key bytes
 //! kind 17 ClientQuota        := entity | key string | is_removed bool | unless removed: value f64
 //! entity                     := user, client id and address, each: 0 u8 (absent) or 1 (the default) or 2 | name string
-//! kind 18 DelegationToken    := id string | owner string | requester string | list of (renewer string) | issued i64 | expires i64 | ends i64
+//! kind 18 DelegationToken    := id string | owner string | requester string | list of (renewer string) | issued i64 | expires i64 | max i64
 //!                               | is_removed bool
 //! bytes                      := length u32 | bytes
 //! ```
@@ -138,7 +138,7 @@ pub(super) fn decode_quota(
 const OWNER_ALIAS: &str = "OwnerAlias";
 
 pub(super) fn encode_token(w: &mut Writer, token: &DelegationToken, is_removed: bool) {
-    let DelegationToken { id, owner, requester, renewers, issued_ms, expires_ms, max_timestamp_ms: ends_ms } =
+    let DelegationToken { id, owner, requester, renewers, issued_ms, expires_ms, max_timestamp_ms: max_ms } =
         token;
     w.string(id);
     w.string(owner.as_str());
@@ -146,7 +146,7 @@ pub(super) fn encode_token(w: &mut Writer, token: &DelegationToken, is_removed: 
     w.len(renewers.len() + owner.aliases().len());
     renewers.iter().for_each(|renewer| w.string(renewer.as_str()));
     owner.aliases().iter().for_each(|alias| w.string(&format!("{OWNER_ALIAS}:{}", alias.name())));
-    [issued_ms, expires_ms, ends_ms].into_iter().for_each(|time| w.i64(*time));
+    [issued_ms, expires_ms, max_ms].into_iter().for_each(|time| w.i64(*time));
     w.bool(is_removed);
 }
 

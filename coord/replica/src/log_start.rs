@@ -2,8 +2,8 @@
 //! leader change.
 //!
 //! Every [`Append`](super::Append) carries the leader's log start offset, and a follower reports its own once
-//! that is durable. A deletion is complete when the maximal ISR has it, and a replica joins the ISR only with
-//! it.
+//! that is durable. A deletion is complete when the whole maximal ISR has reported the new offset, and a
+//! replica must report the offset before it joins the ISR.
 
 use coord_base::types::LeaderEpoch;
 use storage::Offset;
@@ -11,7 +11,7 @@ use storage::Offset;
 use super::message::ReplyBody;
 use super::partition::{Effect, Replica, State};
 
-/// Below every high watermark, so that a message is due.
+/// A sentinel for `high_watermark_sent` that is below every high watermark, and so forces a message.
 const NOTHING_SENT: Offset = Offset(-1);
 
 impl Replica {
@@ -102,7 +102,7 @@ mod tests {
     }
 
     #[test]
-    fn a_deletion_is_complete_when_the_isr_has_it_and_is_large_enough() {
+    fn a_deletion_completes_once_the_isr_reports_it_and_min_isr_is_met() {
         let mut replica = leader_after_deletion();
         reply(&mut replica, 2, ReplyBody::LogStart { start: Offset(6) });
         assert!(!replica.is_deleted_below(Offset(7)));

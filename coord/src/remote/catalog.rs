@@ -1,7 +1,7 @@
-//! Stores manifests, and fences their writers.
+//! The tiered storage catalog, which stores manifests and fences their writers.
 //!
-//! A leader opens the manifest, and then changes it by compare-and-set. After any failure it opens it again,
-//! which also fences its own commands that are still in flight.
+//! A leader opens the manifest, and then changes it by compare-and-set. After any failure it reopens the
+//! manifest, which also fences the leader's own in-flight commands.
 //!
 //! The catalog is an index of the bucket. It can be damaged or rolled back, so a missing entry means unknown,
 //! not deleted.
@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use std::convert::Infallible;
 
 use protocol::ErrorCode;
-use storage::remote::{Manifest, ObjectId, family_of};
+use storage::remote::{Manifest, ObjectId, clone_family_id};
 use storage::{MonotonicMs, TopicIdPartition};
 
 use super::{CatalogRecord, Command, Garbage, GarbageKey};
@@ -21,9 +21,9 @@ use crate::planted::{Planted, PlantedBug};
 /// The manifest after a command.
 pub type CatalogReply = Result<Option<Manifest>, ErrorCode>;
 
-/// The catalog entries for one partition of a topic, its clones and its restored copies.
+/// The catalog entries for one partition of a clone family: a topic, its clones and its restored copies.
 #[derive(Debug, Clone, Default)]
-pub struct Family {
+pub struct CloneFamily {
     /// The manifests that have not been removed.
     pub manifests: BTreeMap<TopicIdPartition, Manifest>,
     /// Objects that await deletion.
@@ -127,9 +127,9 @@ impl Catalog {
     }
 
     /// The manifests and the garbage that may share objects with the partition, including its own.
-    pub fn family(&self, id: TopicIdPartition) -> Family {
+    pub fn clone_family(&self, id: TopicIdPartition) -> CloneFamily {
         let member = |rest| TopicIdPartition {
-            topic_id: uuid::Uuid::from_u64_pair(family_of(id.topic_id), rest),
+            topic_id: uuid::Uuid::from_u64_pair(clone_family_id(id.topic_id), rest),
             ..id
         };
         let (first, last) = (member(0), member(u64::MAX));
@@ -141,14 +141,14 @@ impl Catalog {
         let manifests =
             self.manifests.range(first..=last).filter(|(other, _)| other.partition == id.partition);
         let garbage = self.garbage.range(keys).filter(|(key, _)| key.id.partition == id.partition);
-        Family {
+        CloneFamily {
             manifests: manifests.map(|(id, manifest)| (*id, manifest.clone())).collect(),
             garbage: garbage.map(|(key, garbage)| (*key, garbage.clone())).collect(),
         }
     }
 
-    /// Drops the manifest of a clone or topic restore that has failed. It has only borrowed the objects of
-    /// its ancestors.
+    /// Drops the manifest of a failed clone or topic restore, unless a leader has opened it. The objects that
+    /// it shares with its ancestors are kept.
     pub fn abandon(&self, id: TopicIdPartition, token: ReplyToken) -> OutputOf<Self> {
         let unopened =
             self.manifests.get(&id).filter(|existing| existing.leader_epoch == storage::LeaderEpoch::UNKNOWN);
@@ -171,8 +171,9 @@ impl Catalog {
     }
 }
 
-/// The manifest of a clone or restore may be of a later tiering epoch than the configs that were copied with
-/// it.
+/// Whether `new` may open `old`: neither the leader epoch nor the tiering epoch may decrease. An unopened
+/// manifest of a clone or restore is exempt, because its tiering epoch may exceed the one in the copied
+/// configs.
 fn may_open(new: &Manifest, old: &Manifest) -> bool {
     old.leader_epoch == storage::LeaderEpoch::UNKNOWN
         || new.leader_epoch >= old.leader_epoch && new.tiering_epoch >= old.tiering_epoch

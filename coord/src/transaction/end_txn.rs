@@ -61,8 +61,8 @@ impl TransactionCoordinator {
         Output::reply(token, reply)
     }
 
-    /// Returns `Some(true)` for the stored producer, `Some(false)` for its id and epoch of one transaction
-    /// ago, and `None` otherwise.
+    /// Returns `Some(true)` if `producer` has the stored id and epoch, `Some(false)` if it has the id and
+    /// epoch from before the last bump, and `None` otherwise.
     fn is_current(&self, stored: &Transaction, producer: Producer) -> Option<bool> {
         let is_last_epoch_of_previous_id = producer.id == stored.previous_producer_id
             && producer.epoch >= LAST_EPOCH
@@ -120,7 +120,7 @@ impl TransactionCoordinator {
         };
         let next = Transaction { last_producer_epoch: producer.epoch, ..next };
         let mut output =
-            Output::reply(token, TransactionReply::Done(next.successor(self.config.first_epoch)));
+            Output::reply(token, TransactionReply::Done(next.next_producer(self.config.first_epoch)));
         match next.state {
             TransactionState::Ongoing => output.extend(self.prepare(id, next, is_commit)),
             _ => output.records.push(self.state_record(id, self.completed_state(next, is_commit))),

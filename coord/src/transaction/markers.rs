@@ -93,7 +93,7 @@ impl TransactionCoordinator {
 
     /// Returns the state of an id after its transaction has completed.
     pub(super) fn completed_state(&self, transaction: Transaction, is_commit: bool) -> Transaction {
-        let producer = transaction.successor(self.config.first_epoch);
+        let producer = transaction.next_producer(self.config.first_epoch);
         let has_new_id = transaction.next_producer_id != NO_PRODUCER_ID;
         Transaction {
             state: if is_commit { TransactionState::CompleteCommit } else { TransactionState::CompleteAbort },
@@ -125,8 +125,8 @@ impl TransactionCoordinator {
             transactional_id: id.to_owned(),
             producer: transaction.producer,
             is_commit,
-            // No epoch is higher than the reserved one, so its markers must also end batches of the same
-            // epoch, as those of version 0 do.
+            // No epoch is higher than the reserved one, so its markers use version 0, which also ends batches
+            // of the same epoch.
             version: if transaction.producer.epoch > LAST_EPOCH { 0 } else { transaction.version },
             partitions,
         })

@@ -4,7 +4,7 @@
 
 use storage::partition::Seed;
 use storage::remote::codec::Wire;
-use storage::remote::{Manifest, PackIndex, Page, Point, PointId};
+use storage::remote::{Manifest, PackIndex, Page, RestorePoint, RestorePointId};
 
 fn reencode<T: Wire>(bytes: &[u8]) {
     let (mut rest, mut encoded) = (bytes, Vec::new());
@@ -18,8 +18,8 @@ libfuzzer_sys::fuzz_target!(|bytes: &[u8]| {
     reencode::<Manifest>(bytes);
     reencode::<Page>(bytes);
     reencode::<PackIndex>(bytes);
-    reencode::<Point>(bytes);
+    reencode::<RestorePoint>(bytes);
     reencode::<Seed>(bytes);
     let name = String::from_utf8_lossy(bytes);
-    assert!(PointId::parse(&name).is_none_or(|id| id.file() == name));
+    assert!(RestorePointId::parse(&name).is_none_or(|id| id.file() == name));
 });

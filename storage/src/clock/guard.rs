@@ -1,16 +1,17 @@
 //! Protects time-based deletion from wall clock jumps. Performs no I/O.
 
-use super::{ProvenWallClockMs, WallClockMs};
+use super::{ValidatedWallClockMs, WallClockMs};
 
 /// The bounds of the probation period, for which the wall clock must run steadily after a jump before it is
 /// trusted again.
 const PROBATION_MS_MIN: i64 = 30_000;
 const PROBATION_MS_MAX: i64 = 600_000;
 
-/// Drift up to this much between two readings is not a jump. It covers slewing, and that the two clocks are
-/// not read at the same instant.
+/// The largest drift between two readings that does not count as a jump. Allows for slewing, and for the
+/// delay between reading the two clocks.
 const TOLERANCE_MS: i64 = 2_000;
-/// Longer downtime is treated as a jump, because it cannot be distinguished from a wrong clock.
+/// The longest downtime that is trusted immediately. Longer downtime is treated as a jump, because it cannot
+/// be distinguished from a wrong clock.
 const DOWNTIME_MS_MAX: i64 = 3_600_000;
 
 /// Hides wall clock jumps from deletion until the clock has run steadily for a probation period.
@@ -102,13 +103,13 @@ impl ClockGuard {
 
     /// Records a reading of both clocks, and returns the time to use for deletion. Called about once per
     /// second, and before each deletion.
-    pub fn observe(&mut self, wall: WallClockMs, boot_ms: i64) -> (ProvenWallClockMs, Option<ClockEvent>) {
+    pub fn observe(&mut self, wall: WallClockMs, boot_ms: i64) -> (ValidatedWallClockMs, Option<ClockEvent>) {
         let now = Reading { wall, boot_ms };
         let without_jump = self.trusted.expected_at(boot_ms);
         if self.trusted.is_consistent_with(now) {
             self.trusted = now;
             let event = self.pending_jump.take().map(|_| ClockEvent::Reverted);
-            return (ProvenWallClockMs(wall.0), event);
+            return (ValidatedWallClockMs(wall.0), event);
         }
         let event = match &mut self.pending_jump {
             Some(pending_jump) if pending_jump.latest.is_consistent_with(now) => {
@@ -116,7 +117,7 @@ impl ClockGuard {
                 if boot_ms.saturating_sub(pending_jump.since_boot_ms) >= self.probation_ms {
                     self.trusted = now;
                     self.pending_jump = None;
-                    return (ProvenWallClockMs(wall.0), Some(ClockEvent::Accepted));
+                    return (ValidatedWallClockMs(wall.0), Some(ClockEvent::Accepted));
                 }
                 None
             }
@@ -125,7 +126,7 @@ impl ClockGuard {
                 Some(ClockEvent::Jumped(self.trusted.jump_to(now)))
             }
         };
-        (ProvenWallClockMs(wall.min(without_jump).0), event)
+        (ValidatedWallClockMs(wall.min(without_jump).0), event)
     }
 }
 
@@ -161,9 +162,10 @@ mod tests {
             let leads = (0..ms / SECOND).map(|_| {
                 self.boot_ms += SECOND;
                 let true_ms = START_MS + self.boot_ms;
-                let (proven, event) = self.guard.observe(WallClockMs(true_ms + self.ahead_ms), self.boot_ms);
+                let (validated, event) =
+                    self.guard.observe(WallClockMs(true_ms + self.ahead_ms), self.boot_ms);
                 self.events.extend(event);
-                proven.0 - true_ms
+                validated.0 - true_ms
             });
             leads.max().unwrap()
         }

@@ -193,7 +193,7 @@ fn sync_directory(dir: &Path) -> io::Result<()> {
     open_with_retry(|| std::fs::File::open(dir))?.sync_all()
 }
 
-/// Uses several threads, so that uncached directories and inodes are read concurrently.
+/// Scans `dirs` on several threads, so that uncached directories and inodes are read concurrently.
 fn scan_in_parallel(dirs: &[PathBuf], file: &str) -> DiskResult<Vec<DirScan>> {
     let part = dirs.len().div_ceil(SCAN_THREADS).max(1);
     std::thread::scope(|scope| {
@@ -205,14 +205,14 @@ fn scan_in_parallel(dirs: &[PathBuf], file: &str) -> DiskResult<Vec<DirScan>> {
             thread.spawn_scoped(scope, move || scan(dirs)).map_err(|_| dirs)
         };
         let parts: Vec<_> = dirs.chunks(part).map(spawn).collect();
-        let mut all = Vec::with_capacity(dirs.len());
+        let mut scans = Vec::with_capacity(dirs.len());
         for part in parts {
-            all.extend(match part {
+            scans.extend(match part {
                 Ok(thread) => thread.join().expect("scanning a directory does not panic")?,
                 Err(dirs) => scan(dirs)?,
             });
         }
-        Ok(all)
+        Ok(scans)
     })
 }
 
@@ -268,7 +268,8 @@ fn scan_dir(dir: &Path, file: &str) -> DiskResult<DirScan> {
     Ok(DirScan { files, content })
 }
 
-/// `rename(2)` does nothing if both names are links to one file.
+/// Renames `from` to `to`. If both are links to one file, removes `from`, because `rename(2)` would do
+/// nothing.
 fn rename(from: &Path, to: &Path) -> io::Result<()> {
     use std::os::unix::fs::MetadataExt;
     let inode = |path| std::fs::symlink_metadata(path).ok().map(|found| (found.dev(), found.ino()));

@@ -85,11 +85,11 @@ pub(crate) struct ChangeFlags {
 pub(crate) struct LogFields {
     pub config: Rc<LogConfig>,
     pub availability: Availability,
-    /// The local start. Consumers of a tiered log can read from `visible_start` on.
+    /// The local log start offset. Consumers of a tiered log can read from `visible_start` on.
     pub log_start: Offset,
     /// The leader epoch, if this broker leads the partition according to the metadata.
     pub leadership_epoch: Option<LeaderEpoch>,
-    pub tier: Option<Box<super::tier::Tier>>,
+    pub tier: Option<Box<super::tier::TieringState>>,
     pub log_end: Offset,
     pub durable_end: Offset,
     pub high_watermark: Offset,
@@ -108,7 +108,7 @@ pub(crate) struct LogFields {
     /// None in a log without transactions.
     pub transactions: Option<Box<Transactions>>,
     pub tail: Tail,
-    /// In order of offset; the last one is active. Empty until the first flush.
+    /// The segments in offset order; the last one is active. Empty until the first flush.
     pub segments: Vec<SegmentMeta>,
     /// Index of the active segment, possibly only of its later part.
     pub active_index: SegmentIndex,
@@ -128,7 +128,7 @@ pub(crate) struct LogFields {
     pub deleted_segments: u64,
     /// The number of deleted segments whose files were recycled.
     pub recycled_files: u64,
-    /// The reason why compaction skips this log until the next restart, if it does.
+    /// If set, the reason why compaction skips this log until a repair or the next restart.
     pub uncleanable: Option<Rc<str>>,
     /// The records that may be written but not synced.
     pub unsynced: UnsyncedRecords,
@@ -152,7 +152,8 @@ pub(crate) struct LogFields {
     pub backlog: Backlog,
     /// The state of the journal bypass, if it was used recently.
     pub large_batches: Option<Box<LargeBatches>>,
-    /// From this offset on, every offset has a record, except for the missing ranges in `damage`.
+    /// The offset below which gaps are allowed. From here on, every offset has a record, except for the
+    /// missing ranges in `damage`.
     pub gaps_below: Offset,
     /// The value assumed for `gaps_below` after loading a checkpoint of format version 1, which does not
     /// record it.
@@ -165,7 +166,7 @@ pub(crate) struct LogFields {
     /// Whether the directory may have files that were quarantined for a repair.
     pub has_damaged_files: bool,
     /// Whether checkpoints list the log's segments and damage, as in format version 2.
-    pub records_integrity: bool,
+    pub has_integrity_checkpoints: bool,
     /// The stashed copy, kept while the log is replicated again.
     pub stash: Option<Stash>,
     /// The checkpoint to preserve while the log is offline or being truncated.
@@ -318,7 +319,7 @@ impl LogFields {
         let transactions = self.transactions.get_or_insert_default();
         transactions.on_appended(batch, before, self.high_watermark, now_ms);
         if self.config.planted.has(PlantedBug::UnreplicatedMarkerCounts) {
-            transactions.forget_ended();
+            transactions.remove_ended();
         }
     }
 
@@ -458,7 +459,7 @@ impl LogState {
     }
 
     /// Returns the tiering state, creating it if necessary.
-    pub(crate) fn tier_mut(&mut self) -> &mut super::tier::Tier {
+    pub(crate) fn tier_mut(&mut self) -> &mut super::tier::TieringState {
         self.log.tier.get_or_insert_default()
     }
 
@@ -596,7 +597,7 @@ impl LogState {
     /// Records that the active segment's file is no longer shared with a backup.
     pub(crate) fn on_active_unshared(&mut self) {
         let active = self.log.segments.last_mut().expect("there is an active segment");
-        active.is_shared = false;
+        active.is_hard_linked = false;
         self.log.preallocated = active.size;
     }
 

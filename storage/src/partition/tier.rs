@@ -17,22 +17,23 @@ use crate::disk::Disk;
 use crate::partition::Seed;
 use crate::planted::PlantedBug;
 use crate::remote::{ChunkBuilder, Cursors, Downloads, Extent, Manifest, RemoteError};
-use crate::{LeaderEpoch, LogConfig, Offset, ProvenWallClockMs, ReadError, ShardStore, StorageError};
+use crate::{LeaderEpoch, LogConfig, Offset, ReadError, ShardStore, StorageError, ValidatedWallClockMs};
 
 /// The in-memory tiering state of a log.
 #[derive(Debug, Default)]
-pub(crate) struct Tier {
+pub(crate) struct TieringState {
     pub manifest: Option<Rc<Manifest>>,
     /// Whether the manifest was needed since the last `take_manifest_demand`.
     pub is_manifest_needed: bool,
-    /// Local retention waits for the records below this offset to be uploaded.
-    pub needed_end: Offset,
-    /// The end of the segment that local retention waits to evict.
-    pub due_end: Offset,
+    /// The offset below which records must be uploaded without delay, for local retention or
+    /// `require_upload`.
+    pub required_upload_end: Offset,
+    /// The end offset of the segment that is due for eviction under local retention.
+    pub eviction_due_end: Offset,
     /// Set during an eviction: the chunks below this offset have just been verified.
     pub verified_end: Offset,
-    /// The log was elected uncleanly, and may lack records that the bucket has. It serves nothing until that
-    /// is checked.
+    /// Whether this leader was elected uncleanly and may lack records that the bucket has. The log serves no
+    /// requests until it has been compared with the catalog.
     pub is_unverified: bool,
     pub cursors: Cursors,
     /// Whether the log is being filled from a restore point, during which it serves no requests.
@@ -49,7 +50,8 @@ impl LogFields {
         manifest.filter(|manifest| manifest.tiering_epoch == self.config.tiering_epoch)
     }
 
-    /// The log start offset for consumers. While it is unknown it is 0, so that none of them skips records.
+    /// The log start offset for consumers. For a tiered log, 0 until the manifest is loaded, so that no
+    /// consumer skips records.
     pub(crate) fn visible_start(&self) -> Offset {
         match self.config.tiering.is_some() && !self.config.planted.has(PlantedBug::EvictionMovesLogStart) {
             true => self.manifest().map_or(Offset::ZERO, |manifest| manifest.log_start.min(self.log_start)),
@@ -77,17 +79,20 @@ impl<D: Disk> LogInner<D> {
         due_end: &mut Option<Offset>,
     ) -> RetentionDecision {
         let Some(tiering) = &config.tiering else { return decide(input, config) };
-        let (is_leader, is_low) = (state.leadership_epoch.is_some(), self.is_low_on_space());
+        let (is_leader, is_low_on_space) = (state.leadership_epoch.is_some(), self.is_low_on_space());
         let is_deleted = input.first_end <= state.log_start;
-        // The segment has values that compaction has erased from the bucket. That does not justify an early
-        // upload of the active segment.
-        let has_erased = config.cleanup_compact
+        // Evict a segment that still has records which compaction has removed from the bucket. The active
+        // segment is not uploaded early for this reason.
+        let has_compacted_records = config.cleanup_compact
             && input.first.base_offset < state.log_start
             && (!input.first_is_active
                 || state.manifest().is_some_and(|manifest| input.first_end <= manifest.end));
         let retention_ms = if input.first.is_corrupt { -1 } else { tiering.local_retention_ms };
-        let retention_bytes =
-            if is_low || is_deleted || has_erased { 0 } else { tiering.local_retention_bytes };
+        let retention_bytes = if is_low_on_space || is_deleted || has_compacted_records {
+            0
+        } else {
+            tiering.local_retention_bytes
+        };
         let decision = decide(
             input,
             &LogConfig { cleanup_delete: true, retention_ms, retention_bytes, ..config.clone() },
@@ -99,8 +104,8 @@ impl<D: Disk> LogInner<D> {
         {
             return decision;
         }
-        // Followers wait for the leader's local start.
-        *due_end = (is_leader || is_low).then_some(input.first_end);
+        // Unless space is low, followers evict only when the leader's local log start offset advances.
+        *due_end = (is_leader || is_low_on_space).then_some(input.first_end);
         RetentionDecision::Keep
     }
 
@@ -108,12 +113,13 @@ impl<D: Disk> LogInner<D> {
     pub(super) fn mark_eviction_due(&self, end: Offset) {
         let mut state = self.state.borrow_mut();
         let tier = state.tier_mut();
-        // Otherwise each eviction would cause the next upload immediately, however small.
+        // Do not request an upload during an eviction, or each eviction would trigger the next upload
+        // immediately, however small.
         if tier.verified_end == Offset::ZERO {
-            tier.needed_end = tier.needed_end.max(end);
+            tier.required_upload_end = tier.required_upload_end.max(end);
         }
         tier.is_manifest_needed = true;
-        if std::mem::replace(&mut tier.due_end, end) != end {
+        if std::mem::replace(&mut tier.eviction_due_end, end) != end {
             self.shared.tiering_changed.wake();
         }
     }
@@ -179,8 +185,8 @@ impl<D: Disk> PartitionLog<D> {
     }
 
     /// Requests an immediate upload of the records below `end`.
-    pub fn require_tiered(&self, end: Offset) {
-        self.inner.state.borrow_mut().tier_mut().needed_end = self.needed_tiered_end().max(end);
+    pub fn require_upload(&self, end: Offset) {
+        self.inner.state.borrow_mut().tier_mut().required_upload_end = self.required_upload_end().max(end);
         self.wake_tiering();
     }
 
@@ -206,7 +212,7 @@ impl<D: Disk> PartitionLog<D> {
         end <= state.log_start || end <= state.log_end && (last_epoch.is_none() || last_epoch == epoch)
     }
 
-    /// Below this offset every transaction has its marker, whether or not that is replicated.
+    /// The offset below which every transaction has a marker, replicated or not.
     pub fn decided_end(&self) -> Offset {
         let state = self.inner.state.borrow();
         state
@@ -216,7 +222,7 @@ impl<D: Disk> PartitionLog<D> {
             .unwrap_or(state.log_end)
     }
 
-    /// Whether a batch was appended after a gap.
+    /// Whether the local log may have offset gaps above its start.
     pub fn has_gaps(&self) -> bool {
         let state = self.inner.state.borrow();
         state.gaps_below > state.log_start
@@ -231,25 +237,26 @@ impl<D: Disk> PartitionLog<D> {
         is_needed.then(|| Seed::at(start, state.leader_epochs.entries(), state.producers.clone(), max_bytes))
     }
 
-    /// Local retention waits for the records below this offset to be uploaded.
-    pub fn needed_tiered_end(&self) -> Offset {
-        self.inner.state.borrow().tier.as_ref().map_or(Offset::ZERO, |tier| tier.needed_end)
+    /// The offset below which records must be uploaded without delay, for local retention or
+    /// `require_upload`.
+    pub fn required_upload_end(&self) -> Offset {
+        self.inner.state.borrow().tier.as_ref().map_or(Offset::ZERO, |tier| tier.required_upload_end)
     }
 
-    /// The offsets that local retention waits to evict, once the manifest has them all.
+    /// The offsets that are due for eviction under local retention, once all of them are uploaded.
     pub fn due_eviction(&self) -> Option<Range<Offset>> {
         let state = self.inner.state.borrow();
-        let (end, tiered_end) = (state.tier.as_ref()?.due_end, state.manifest()?.end);
+        let (end, tiered_end) = (state.tier.as_ref()?.eviction_due_end, state.manifest()?.end);
         (state.log_start < end && end <= tiered_end).then_some(state.log_start..end)
     }
 
     /// Clears the [due eviction](Self::due_eviction) until the next retention check.
     pub fn postpone_eviction(&self) {
-        self.inner.state.borrow_mut().tier_mut().due_end = Offset::ZERO;
+        self.inner.state.borrow_mut().tier_mut().eviction_due_end = Offset::ZERO;
     }
 
-    /// The end of the local segments that `retention.ms` and `retention.bytes` would delete if the log had no
-    /// others.
+    /// The end offset of the local segments that `retention.ms` and `retention.bytes` would delete, ignoring
+    /// the log's remote data.
     pub async fn expired_end(&self, now_ms: i64) -> Result<Offset, ReadError> {
         let mut last_loaded = None;
         loop {
@@ -327,7 +334,7 @@ impl<D: Disk> PartitionLog<D> {
         lagging
             .last()
             .map_or(Offset::ZERO, |(_, offsets)| offsets.end)
-            .max(self.needed_tiered_end())
+            .max(self.required_upload_end())
             .min(stable_end)
     }
 
@@ -353,12 +360,12 @@ impl<D: Disk> ShardStore<D> {
         &self,
         log: &PartitionLog<D>,
         verified_end: Offset,
-        now_ms: ProvenWallClockMs,
+        now_ms: ValidatedWallClockMs,
     ) -> Result<(), StorageError> {
         let due = log.due_eviction();
         log.inner.state.borrow_mut().tier_mut().verified_end = verified_end;
         let is_sealed = log.inner.state.borrow().is_sealed;
-        let retained = match is_sealed || self.shared.flags.migrating.get() {
+        let result = match is_sealed || self.shared.flags.migrating.get() {
             true => Ok(()),
             false => self.enforce_log_retention(&log.inner, now_ms.0, &mut Default::default()).await,
         };
@@ -366,16 +373,16 @@ impl<D: Disk> ShardStore<D> {
         if log.due_eviction() == due {
             log.postpone_eviction();
         }
-        retained
+        result
     }
 
-    /// Records that a restore has left a gap for records whose pack is damaged. Consumers stop there until
-    /// `log repair`.
+    /// Marks `offsets` as missing, because a restore could not read their pack. Consumers stop there until
+    /// `brokerctl log repair` is run.
     pub async fn mark_missing(&self, log: &PartitionLog<D>, offsets: Range<Offset>) -> Result<(), ReadError> {
         self.checkpoint_log(&log.inner, |state| state.mark_missing(offsets)).await
     }
 
-    /// The logs that are tiered, or whose remote data awaits deletion.
+    /// The logs that are or have been tiered. The remote data of the latter may still await deletion.
     pub fn tiered_logs(&self) -> Vec<PartitionLog<D>> {
         let logs = self.shared.logs.borrow();
         logs.iter()
@@ -385,7 +392,8 @@ impl<D: Disk> ShardStore<D> {
             .collect()
     }
 
-    /// Waits until one of the [tiered logs](Self::tiered_logs) is added, or changes its config or leader.
+    /// Waits until one of the [tiered logs](Self::tiered_logs) is added, changes its config or leader, or
+    /// needs an upload or an eviction.
     pub async fn tiered_logs_changed(&self) {
         self.shared.tiering_changed.wait().await;
     }

@@ -9,7 +9,7 @@ use protocol::records::iter_batches;
 use super::chunk::Footer;
 use super::codec::{Document, FormatError, Wire};
 use super::downloads::decode_index;
-use super::{Extent, ObjectId, Objects, RemoteError, retry_on_damage};
+use super::{Extent, ObjectId, PartitionObjects, RemoteError, retry_on_damage};
 use crate::{LeaderEpoch, Offset};
 
 /// The lengths of the object tails that are searched for a footer, in order. The first suffices for most
@@ -20,18 +20,19 @@ const CONCURRENT_REQUESTS: usize = 4;
 /// A chunk as described by its own footer and batches.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct FoundChunk {
-    /// Starts at the base offset of the first batch, unless the chunk is clipped.
+    /// The chunk's manifest entry. It starts at the base offset of the first batch, unless `needs_truncation`
+    /// is set.
     pub extent: Extent,
-    /// The leader epoch of its last batch.
+    /// The leader epoch of the chunk's last batch.
     pub last_epoch: LeaderEpoch,
-    /// Whether [`cover`] has moved its start past some batches. A manifest must list a copy without those.
-    pub is_clipped: bool,
+    /// Whether [`cover_range`] has moved the extent's start past the chunk's first batches. The manifest must
+    /// then list a copy of the chunk without those batches.
+    pub needs_truncation: bool,
 }
 
 impl FoundChunk {
-    /// Creates an unclipped chunk.
     pub fn new(extent: Extent, last_epoch: LeaderEpoch) -> Self {
-        FoundChunk { extent, last_epoch, is_clipped: false }
+        FoundChunk { extent, last_epoch, needs_truncation: false }
     }
 
     /// See [`Extent::lost`].
@@ -49,7 +50,7 @@ pub struct IdentifiedChunks {
     pub has_unreadable: bool,
 }
 
-impl Objects<'_> {
+impl PartitionObjects<'_> {
     /// Reads the footers of the objects.
     pub async fn identify(
         &self,
@@ -69,7 +70,8 @@ impl Objects<'_> {
         Ok(found)
     }
 
-    /// `None` for a page.
+    /// Reconstructs a chunk's manifest entry from its footer and its first and last blocks. Returns `None`
+    /// for a page.
     async fn identify_one(
         &self,
         object: ObjectId,
@@ -138,7 +140,12 @@ pub(super) fn find_footer(
 /// Returns consecutive entries for `offsets`: chunks, and [placeholders](Extent::lost) of `generation` for
 /// the gaps. The last chunk may end later. Among overlapping chunks the latest writer wins, because an
 /// earlier writer's upload may never have been committed.
-pub fn cover(found: &[FoundChunk], offsets: Range<Offset>, generation: u64, now_ms: i64) -> Vec<FoundChunk> {
+pub fn cover_range(
+    found: &[FoundChunk],
+    offsets: Range<Offset>,
+    generation: u64,
+    now_ms: i64,
+) -> Vec<FoundChunk> {
     let mut upcoming: Vec<_> = found.iter().collect();
     upcoming.sort_by_key(|chunk| std::cmp::Reverse(chunk.extent.start));
     let (mut next, mut candidates, mut entries) = (offsets.start, Vec::new(), Vec::new());
@@ -149,7 +156,7 @@ pub fn cover(found: &[FoundChunk], offsets: Range<Offset>, generation: u64, now_
         {
             Some(best) => FoundChunk {
                 extent: Extent { start: next, ..best.extent },
-                is_clipped: best.extent.start < next,
+                needs_truncation: best.extent.start < next,
                 ..**best
             },
             None => {

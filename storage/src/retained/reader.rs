@@ -1,7 +1,7 @@
 //! Reads a segment through its spans.
 //!
-//! Bytes that a retained file has lost are read from the segment, which may have them from an interrupted
-//! drain. Otherwise the batch's checksum fails, and the segment is repaired like any other.
+//! If a retained file is damaged, the bytes are read from the segment, which may have them from an
+//! interrupted drain. If it does not, the batch's checksum fails and the segment is repaired as usual.
 
 use std::ops::Range;
 use std::rc::Rc;
@@ -10,7 +10,7 @@ use bytes::Bytes;
 use futures::{FutureExt, StreamExt, TryStreamExt, stream};
 
 use super::blocks::BLOCK_BYTES;
-use super::directory::Retained;
+use super::directory::RetainedFiles;
 use super::format::{Extent, FileKind};
 use super::table::{FileNumber, SegmentPosition, Span};
 use crate::disk::{Disk, DiskFile, DiskResult};
@@ -36,7 +36,7 @@ pub(crate) enum Access {
 /// An open segment.
 pub(crate) struct SegmentReader<D: Disk> {
     file: Rc<D::File>,
-    retained: Rc<Retained<D>>,
+    retained: Rc<RetainedFiles<D>>,
     id: TopicIdPartition,
     segment: Offset,
     is_background: bool,
@@ -51,7 +51,7 @@ impl<D: Disk> Clone for SegmentReader<D> {
 impl<D: Disk> SegmentReader<D> {
     pub(crate) fn new(
         file: Rc<D::File>,
-        retained: Rc<Retained<D>>,
+        retained: Rc<RetainedFiles<D>>,
         id: TopicIdPartition,
         segment: Offset,
     ) -> Self {
@@ -151,7 +151,7 @@ pub(super) fn parts_of(extents: &[Extent], wanted: Range<u64>) -> Vec<Part> {
     extents.iter().filter_map(part).collect()
 }
 
-impl<D: Disk> Retained<D> {
+impl<D: Disk> RetainedFiles<D> {
     /// Chooses the access mode for a file whose spans will all be copied.
     pub(crate) fn access_for_copying(&self, file: FileNumber) -> Access {
         let table = self.table();
@@ -180,8 +180,8 @@ impl<D: Disk> Retained<D> {
         Ok(self.table().files().contains_key(&span.file).then_some(is_intact))
     }
 
-    /// Overwrites those bytes of `target` that can be read from the retained file. Returns whether that is
-    /// all of them.
+    /// Overwrites the bytes of `target` that can be read from the retained file. Returns whether all could be
+    /// read.
     async fn overlay(
         &self,
         span: &Span,
@@ -233,7 +233,7 @@ impl<D: Disk> Retained<D> {
         Ok(is_intact)
     }
 
-    /// `range` is within one block.
+    /// Reads `range`, which must lie within one block, from the block cache if possible.
     async fn read_range(
         &self,
         file: (FileNumber, FileKind),

@@ -13,7 +13,7 @@ use crate::record_log::decode_file;
 use crate::retained::SegmentPosition;
 use crate::store::ShardStore;
 use crate::store::checkpoint::{Checkpoints, PartitionCheckpoint, RecordBuilder};
-use crate::store::cleanup::strays::set_aside;
+use crate::store::cleanup::strays::move_to_strays;
 use crate::store::config::{PartitionSpec, TopicStatus};
 use crate::store::recovery::layout::remove_tree;
 use crate::types::{PartitionId, TopicIdPartition};
@@ -91,15 +91,17 @@ impl<D: Disk> ShardStore<D> {
         &self.shared.disk
     }
 
-    /// Abandons a copy in this store's data directory. It is set aside rather than deleted if its partition
-    /// is unknown to the metadata, because the original may be gone.
+    /// Abandons a copy in this store's data directory. If its partition is unknown to the metadata, the copy
+    /// is moved to `strays/` instead of being deleted, because the original may be gone.
     ///
     /// # Errors
     /// [`StorageError::Disk`].
     pub async fn abandon_staged(&self, staged: StagedLog) -> Result<(), StorageError> {
         let (disk, config) = (&self.shared.disk, &self.shared.config);
         match (config.topic_status)(staged.id) {
-            TopicStatus::Unknown => set_aside(disk, &config.data_dir, &staged.path(&config.data_dir)).await,
+            TopicStatus::Unknown => {
+                move_to_strays(disk, &config.data_dir, &staged.path(&config.data_dir)).await
+            }
             TopicStatus::Live | TopicStatus::Tiered | TopicStatus::Deleted => {
                 remove_staged(disk, &config.data_dir, staged.id).await
             }
@@ -143,8 +145,8 @@ impl<D: Disk> ShardStore<D> {
         shared.disk.sync_dir(&shared.config.data_dir.join(MOVES)).await?;
         ignore_not_found(shared.disk.remove(&log.directory().join(HANDOVER_FILE)).await)?;
 
-        let evidence = RecoveryHints { shutdown: ShutdownKind::Handover, ..RecoveryHints::default() };
-        match log.recover(checkpoint.as_ref(), Some(log.list_directory().await?), evidence).await {
+        let hints = RecoveryHints { shutdown: ShutdownKind::Handover, ..RecoveryHints::default() };
+        match log.recover(checkpoint.as_ref(), Some(log.list_directory().await?), hints).await {
             Ok(_) => {
                 log.sync_recovered().await?;
                 log.trim_after_recovery().await?;
@@ -167,7 +169,7 @@ impl<D: Disk> ShardStore<D> {
     }
 }
 
-/// `None` if the file is missing or corrupt.
+/// Reads the checkpoint of a staged log. Returns `None` if the file is missing or corrupt.
 async fn read_handover<D: Disk>(
     disk: &D,
     staged: &Path,

@@ -1,13 +1,13 @@
 //! The state that all logs of a shard share: journal, caches, files, flags and counters.
 
-use crate::clock::{MonotonicMs, ProvenWallClockMs};
+use crate::clock::{MonotonicMs, ValidatedWallClockMs};
 use crate::data_dir::FormatVersion;
 use crate::disk::Disk;
 use crate::error::StorageError;
 use crate::journal::{CommitSeq, Journal, Pressure};
 use crate::partition::log::LogInner;
 use crate::partition::state::LogState;
-use crate::retained::Retained;
+use crate::retained::RetainedFiles;
 use crate::store::cleanup::producers::ProducerLimit;
 use crate::store::cleanup::spares::Spares;
 use crate::store::config::{CommitEvent, JournalBypass, StoreConfig};
@@ -127,8 +127,8 @@ pub(crate) struct Shared<D: Disk> {
     pub released: Cell<u64>,
     /// The monotonic time of the last tick.
     pub now_ms: Cell<MonotonicMs>,
-    /// The wall-clock time for compaction, as of the last tick.
-    pub proven_ms: Cell<ProvenWallClockMs>,
+    /// The validated wall-clock time as of the last tick, used for compaction.
+    pub validated_ms: Cell<ValidatedWallClockMs>,
     /// `producer.id.expiration.ms`, which can change while the store runs.
     pub producer_expiration_ms: Cell<i64>,
     pub producers: ProducerLimit,
@@ -159,17 +159,17 @@ pub(crate) struct Shared<D: Disk> {
     pub commit_observer: RefCell<Option<CommitObserver>>,
     /// Large batches that are written directly to segments.
     pub large_batches: LargeBatchQueue,
-    pub retained: Rc<Retained<D>>,
+    pub retained: Rc<RetainedFiles<D>>,
     pub saturation: RefCell<Saturation>,
     /// Wakes the tasks that wait for a commit to be frozen, which makes its bytes readable.
     pub freeze_notify: Notify,
     /// Wakes the tasks that wait for a log's write lock.
     pub write_lock_released: Notify,
-    /// Partitions that recovery has found in the journal, and that other brokers hold now.
+    /// Partitions that recovery found in the journal, but that have been reassigned to other brokers.
     pub moved: RefCell<BTreeSet<TopicIdPartition>>,
-    /// The directories in `strays/` when they were last counted.
+    /// The number of directories in `strays/` at the last scan.
     pub stray_partitions: Cell<usize>,
-    /// Set if the broker has a bucket.
+    /// The downloads from tiered storage. `None` if the broker has no bucket.
     pub downloads: RefCell<Option<Rc<crate::remote::Downloads>>>,
     pub tiering_changed: Rc<crate::WakeSignal>,
     /// See [`ShardStore::replica_reassigned`](crate::ShardStore::replica_reassigned).
@@ -181,7 +181,7 @@ impl<D: Disk> Shared<D> {
         disk: D,
         config: StoreConfig,
         journal: Journal<D>,
-        retained: Rc<Retained<D>>,
+        retained: Rc<RetainedFiles<D>>,
         now_ms: MonotonicMs,
     ) -> Rc<Self> {
         let throttle = Throttle::new(2 * config.journal.max_commit_bytes, config.cache_bytes / 10);
@@ -217,7 +217,7 @@ impl<D: Disk> Shared<D> {
             durable: Cell::new(0),
             released: Cell::new(0),
             now_ms: Cell::new(now_ms),
-            proven_ms: Cell::default(),
+            validated_ms: Cell::default(),
             sync_due_ms: Cell::default(),
             cleaner_checked_ms: Cell::new(now_ms),
             free_bytes: Cell::default(),
@@ -252,7 +252,7 @@ impl<D: Disk> Shared<D> {
     pub(crate) fn reserve_log_index(&self) -> LogIndex {
         let mut logs = self.logs.borrow_mut();
         logs.push(None);
-        u32::try_from(logs.len() - 1).expect("fewer than 2^32 partitions in the life of a process")
+        u32::try_from(logs.len() - 1).expect("fewer than 2^32 partitions in the lifetime of a process")
     }
 
     /// Stores a log in its reserved slot.
@@ -332,8 +332,8 @@ impl<D: Disk> Shared<D> {
         self.retained.changed.notify_all();
     }
 
-    /// Wakes tiered storage if `config` concerns it. Called when a log is created, or its config or leader
-    /// changes.
+    /// Wakes tiered storage if the topic is or was tiered. Called when a log is created, or its config or
+    /// leader changes.
     pub(crate) fn notify_tiering(&self, config: &crate::LogConfig) {
         if config.was_ever_tiered() {
             self.tiering_changed.wake();

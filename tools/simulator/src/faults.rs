@@ -91,7 +91,7 @@ pub(crate) enum Fault {
     SlowDisk(usize, u64),
     /// The log disk is full until the given time, in µs.
     FullDisk(usize, u64),
-    /// The log disk fails after this many operations of this kind, until the process exits.
+    /// The log disk fails after the given number of operations of the given kind, until the process exits.
     FailDisk(usize, SimOp, u64),
     /// An operator moves one of the node's replicas to another data directory.
     MoveReplica(usize),
@@ -101,7 +101,7 @@ pub(crate) enum Fault {
     Block(BrokerId, BrokerId),
     /// Ends a `Block`.
     Unblock(BrokerId, BrokerId),
-    /// A wall clock is set ahead of the correct time by this many ms, or behind it if negative.
+    /// The node's wall clock is offset from the correct time by the given number of ms.
     SetClock(usize, i64),
 }
 
@@ -120,7 +120,7 @@ impl World {
             bucket.borrow_mut().outage_until_us = self.now_us + (100_000 << self.random.below(6));
         }
         if self.bucket.is_some() && self.random.one_in(3) {
-            self.accident_under_load();
+            self.inject_fault_under_load();
         }
         let kind = self.random.below(27);
         if !self.profile.allows(kind) {

@@ -19,7 +19,7 @@ use super::random::Random;
 use super::settings::{self, Settings, Workload};
 use super::shard::{Conditions, Machine};
 use super::streams::PROCESSES;
-use super::tiering::{Predecessor, SimBucket, Snapshot, TieringProfile};
+use super::tiering::{ClusterCopy, Predecessor, SimBucket, TieringProfile};
 use super::trace::Trace;
 
 /// A scheduled event.
@@ -27,7 +27,7 @@ use super::trace::Trace;
 pub(super) enum Event {
     /// A message between brokers arrives.
     PeerMessage { from: BrokerId, to: BrokerId, message_id: MessageId, message: Message },
-    /// A client request, a connection event or a message to itself arrives at one incarnation of a broker.
+    /// A client request, a connection event or a loopback message arrives at one incarnation of a broker.
     ToProcess { from: Address, to: BrokerId, incarnation: u64, message: Message },
     /// A message arrives at a client.
     ToClient { to: usize, message: Message },
@@ -90,14 +90,15 @@ pub(crate) struct World {
     pub(super) profile: Profile,
     /// Set once the faults have ended. Clients then start no new work.
     pub(super) is_ending: bool,
-    /// Another cluster has been restored from this one, and has only the chunks of the records.
+    /// Whether another cluster has been restored from this one. The chunks are that cluster's only copy of
+    /// the records.
     pub(super) has_successor: bool,
     /// A node that stays down despite scheduled restarts.
     pub(super) held_down: Option<usize>,
     pub(super) events_done: u64,
     pub(super) bucket: Option<SimBucket>,
     pub(super) predecessor: Option<Box<Predecessor>>,
-    pub(super) snapshot: Option<Box<Snapshot>>,
+    pub(super) cluster_copy: Option<Box<ClusterCopy>>,
 }
 
 impl World {
@@ -115,8 +116,8 @@ impl World {
         settings: Settings,
         tiering: Option<(SimBucket, TieringProfile)>,
     ) -> Self {
-        let (bucket, variant) = tiering.unzip();
-        let workload = match variant {
+        let (bucket, tiering_profile) = tiering.unzip();
+        let workload = match tiering_profile {
             Some(TieringProfile { has_queue: true, .. }) => Workload::Queues,
             _ => settings.workload.unwrap_or(Workload::for_seed(seed)),
         };
@@ -145,7 +146,7 @@ impl World {
             now_us,
             bucket,
             predecessor: None,
-            snapshot: None,
+            cluster_copy: None,
             events: BTreeMap::new(),
             next_event: 0,
             nodes,
@@ -162,7 +163,7 @@ impl World {
             random,
             clock_random: Random::new(!seed),
         };
-        world.oracle.tiering = variant;
+        world.oracle.tiering = tiering_profile;
         world.add_clients(workload);
         for node in 0..world.nodes.len() {
             if profile.adds_nodes_late && node >= settings::CONTROLLERS as usize {
@@ -182,7 +183,7 @@ impl World {
         let profile = self.profile;
         let unclean = self.settings.allows_unclean_election;
         // The clients of a restored cluster use ids that do not occur in its logs.
-        let is_restored = self.oracle.tiering.is_some_and(|variant| variant.restores_to_ms.is_some());
+        let is_restored = self.oracle.tiering.is_some_and(|tiering| tiering.restores_to_ms.is_some());
         let first_id = if is_restored { 1_000 } else { 0 };
         self.clients.push(Client::Admin(Admin::new(
             unclean,
@@ -271,7 +272,7 @@ impl World {
         self.dispatch(event);
         self.check_bucket();
         self.advance_restore();
-        self.advance_snapshot();
+        self.advance_cluster_copy();
         self.check_candidates();
     }
 
@@ -416,7 +417,7 @@ impl World {
                     self.schedule(at_us, Event::ToClient { to, message });
                 }
                 Action::Exit(reason) => {
-                    self.trace.note(|| format!("broker {from} ends: {reason}"));
+                    self.trace.note(|| format!("broker {from} exits: {reason}"));
                     self.crash(index);
                     self.schedule(self.now_us + 100_000, Event::Fault(Fault::Restart(index)));
                     return;
@@ -442,7 +443,7 @@ impl World {
         self.with_process(index, |process, env| {
             *process = Some(Process::start(id, settings, clock, env));
         });
-        self.trace.note(|| format!("broker {id} starts, life {incarnation}"));
+        self.trace.note(|| format!("broker {id} starts, incarnation {incarnation}"));
         let first_us = self.random.below(settings::TICK_US);
         self.schedule(self.now_us + first_us, Event::Tick { node: index, incarnation });
         for peer in (0..self.nodes.len()).filter(|peer| *peer != index) {
@@ -556,7 +557,7 @@ impl World {
     }
 
     fn with_client<R>(&mut self, index: usize, f: impl FnOnce(&mut Client, &mut ClientEnv<'_>) -> R) -> R {
-        let (mut requests, mut late_requests) = (Vec::new(), Vec::new());
+        let (mut requests, mut delayed_requests) = (Vec::new(), Vec::new());
         let connection = |node: &Node| node.process.is_some().then_some(node.incarnation);
         let connections: Vec<Option<u64>> = self.nodes.iter().map(connection).collect();
         let mut env = ClientEnv {
@@ -565,7 +566,7 @@ impl World {
             oracle: &mut self.oracle,
             trace: &mut self.trace,
             requests: &mut requests,
-            delayed_requests: &mut late_requests,
+            delayed_requests: &mut delayed_requests,
             connections: &connections,
             brokers: self.settings.brokers,
             is_ending: self.is_ending,
@@ -586,7 +587,7 @@ impl World {
                 },
             );
         }
-        for (delay_us, to, correlation_id, request) in late_requests {
+        for (delay_us, to, correlation_id, request) in delayed_requests {
             let (from, incarnation) = (Address::Client(index), self.nodes[to.0 as usize].incarnation);
             let message = Message::Request(correlation_id, request);
             self.schedule(self.now_us + delay_us, Event::ToProcess { from, to, incarnation, message });

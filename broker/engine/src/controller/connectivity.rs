@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use broker_runtime::join_all;
 use broker_transport::cluster::Purpose;
-use coord::health::Exclusion;
+use coord::health::ExclusionReason;
 use coord::metadata::MetadataImage;
 use coord::types::BrokerId;
 
@@ -19,7 +19,7 @@ use crate::replication::stale_leader;
 const LOGGER: &str = "broker::controller::contact";
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
-/// A broker that does not accept a link within this time counts as unreachable.
+/// How long a broker has to accept a link before it counts as unreachable.
 const PROBE_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Reports the unreachable brokers to all shards whenever no heartbeat has had a response for a whole session
@@ -38,26 +38,30 @@ pub(super) async fn monitor<H: ControllerHost>(shard: Rc<H>) {
     }
 }
 
-/// Why this node is not a working member of its cluster, if it is not.
-pub fn exclusion<H: ControllerHost>(shard: &Rc<H>) -> Option<Exclusion> {
+/// Returns the reason why this node is excluded from its cluster, or `None` if it is a working member.
+pub fn exclusion<H: ControllerHost>(shard: &Rc<H>) -> Option<ExclusionReason> {
     let (config, metadata, image) = (shard.controller_config(), shard.metadata(), shard.image());
     if config.is_standalone() {
         return None;
     }
     if metadata.quorum().is_some_and(|quorum| quorum.has_diverged()) {
-        return Some(Exclusion::Diverged);
+        return Some(ExclusionReason::Diverged);
     }
     if image.node(shard.broker_id()).is_some_and(|node| node.directory != metadata.directory_id.get()) {
-        return Some(Exclusion::DirectoryMismatch);
+        return Some(ExclusionReason::DirectoryMismatch);
     }
     if !config.is_broker {
         let has_leader = metadata.quorum().is_some_and(|quorum| quorum.leadership().leader.is_some());
-        return (!has_leader).then_some(Exclusion::Isolated);
+        return (!has_leader).then_some(ExclusionReason::Isolated);
     }
     let is_session_expired =
         shard.now_ms() - metadata.membership.last_contact_ms() >= millis(config.session_timeout);
     let is_isolated = shard.replicas().is_isolated_from(other_brokers(shard, &image));
-    is_session_expired.then_some(if is_isolated { Exclusion::Isolated } else { Exclusion::NoController })
+    is_session_expired.then_some(if is_isolated {
+        ExclusionReason::Isolated
+    } else {
+        ExclusionReason::NoController
+    })
 }
 
 async fn broadcast_unreachable<H: ControllerHost>(shard: &Rc<H>, unreachable: &BTreeSet<BrokerId>) {

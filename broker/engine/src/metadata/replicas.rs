@@ -62,7 +62,7 @@ pub fn on_record_replayed<H: MetadataHost>(host: &Rc<H>, record: &MetadataRecord
             }
         }
         MetadataRecord::RemoveTopic { topic_id } => remove_topic(host, *topic_id),
-        // A restore begins or ends before the first lease.
+        // Only records without a lease epoch can start or end a restore.
         MetadataRecord::Backup(backup) if backup.lease_epoch == 0 => {
             image.topics().for_each(|topic| update_topic(host, &image, topic, Source::Record))
         }
@@ -158,7 +158,7 @@ fn update_partition<H: MetadataHost>(
     }
     let Some(log) = log.filter(|_| is_running) else { return };
     if log.is_unverified() {
-        // Tiered storage fills or restarts the log first. Until then it is a replica that has not started.
+        // Tiered storage must first load or reset the log. Until then, the replica stays stopped.
         host.notify_coordinators(ShardChange::ReplicaStopped(topic, partition));
         log.set_high_watermark_mode(HighWatermarkMode::Replicated);
         return replicas.remove(&id);
@@ -184,14 +184,18 @@ fn update_partition<H: MetadataHost>(
         image.broker(id).map(|broker| (broker.broker_epoch, image.is_replica_available(partition_image, id)))
     });
     let is_adding_compacted = partition_image.adding_replicas.contains(&me)
-        && !state.is_eligible(me)
+        && !state.is_complete(me)
         && host.log_config(&topic.configs).cleanup_compact;
     let is_tiered_leader_leaving =
         topic.is_tiered() && partition_image.removing_replicas.contains(&partition_image.leader);
-    let successors =
+    let replacement_replicas =
         if is_tiered_leader_leaving { partition_image.adding_replicas.to_vec() } else { Vec::new() };
-    let state =
-        PartitionState { is_adding_compacted, successors, follows_gap: source == Source::Image, ..state };
+    let state = PartitionState {
+        is_adding_compacted,
+        replacement_replicas,
+        may_have_missed_states: source == Source::Image,
+        ..state
+    };
     replicas::on_state_changed(host, &id, state);
 }
 

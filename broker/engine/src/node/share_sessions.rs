@@ -13,9 +13,9 @@ use storage::TopicIdPartition;
 use tokio::sync::oneshot;
 
 /// The epoch that opens a session.
-pub const OPEN: i32 = 0;
+pub const INITIAL_EPOCH: i32 = 0;
 /// The epoch that closes a session.
-pub const CLOSE: i32 = -1;
+pub const FINAL_EPOCH: i32 = -1;
 
 const SESSION_BYTES: usize = 512;
 const PARTITION_BYTES: usize = 40;
@@ -36,8 +36,8 @@ impl Holder {
         self.fetches.fetch_add(1, Ordering::Relaxed)
     }
 
-    /// Changes when its session gains a partition. The member may have left the group before that, which
-    /// allows a reset.
+    /// A counter that changes whenever the session gains a partition. The member may have left the group in
+    /// between, so the group's offsets may have been reset.
     pub(crate) fn assignment_version(&self) -> usize {
         self.assignments.load(Ordering::Relaxed)
     }
@@ -111,7 +111,8 @@ impl ShareSessions {
         self.table().entries.len()
     }
 
-    /// Opens a session, or replaces the member's. The receiver completes when it is closed or replaced.
+    /// Opens a session, replacing any existing session of the member. The receiver completes when the new
+    /// session is closed or replaced.
     pub fn open(
         &self,
         key: &SessionKey,
@@ -147,7 +148,7 @@ impl ShareSessions {
         Ok((session, ended))
     }
 
-    /// Checks a request's epoch and updates the partitions. After [`CLOSE`], the caller releases the
+    /// Checks a request's epoch and updates the partitions. After [`FINAL_EPOCH`], the caller releases the
     /// session's records.
     pub fn advance(
         &self,
@@ -158,8 +159,10 @@ impl ShareSessions {
     ) -> Result<Session, ErrorCode> {
         let table = &mut *self.table();
         let entry = match (epoch, table.entries.get_mut(key)) {
-            (OPEN, _) => return Err(ErrorCode::INVALID_SHARE_SESSION_EPOCH),
-            (CLOSE, _) | (_, None) => return table.close(key).ok_or(ErrorCode::SHARE_SESSION_NOT_FOUND),
+            (INITIAL_EPOCH, _) => return Err(ErrorCode::INVALID_SHARE_SESSION_EPOCH),
+            (FINAL_EPOCH, _) | (_, None) => {
+                return table.close(key).ok_or(ErrorCode::SHARE_SESSION_NOT_FOUND);
+            }
             (_, Some(entry)) if entry.next_epoch == epoch => entry,
             _ => return Err(ErrorCode::INVALID_SHARE_SESSION_EPOCH),
         };
@@ -221,7 +224,10 @@ mod tests {
         assert_eq!(advance(i32::MAX, &ids[..5]), Ok(4));
         assert_eq!(advance(2, &[]), Err(ErrorCode::INVALID_SHARE_SESSION_EPOCH));
         assert_eq!(advance(1, &ids), Err(ErrorCode::SHARE_SESSION_LIMIT_REACHED));
-        assert_eq!([advance(CLOSE, &[]), advance(1, &[])], [Ok(4), Err(ErrorCode::SHARE_SESSION_NOT_FOUND)]);
+        assert_eq!(
+            [advance(FINAL_EPOCH, &[]), advance(1, &[])],
+            [Ok(4), Err(ErrorCode::SHARE_SESSION_NOT_FOUND)]
+        );
         assert_eq!(sessions.table().bytes, 0);
     }
 }

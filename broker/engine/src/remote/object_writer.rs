@@ -2,7 +2,7 @@
 
 use broker_runtime::budget::{Budget, Permit, charged};
 use bytes::Bytes;
-use storage::remote::{Pending, RemoteError, Upload};
+use storage::remote::{BucketFuture, RemoteError, Upload};
 
 use super::RemoteHost;
 use crate::invariants::invariant;
@@ -24,7 +24,7 @@ pub(super) struct ObjectWriter<'a, H> {
     part: Option<(Vec<u8>, Permit)>,
     /// The multipart upload, started once the object exceeds one part.
     upload: Option<Box<dyn Upload>>,
-    pending_parts: Vec<Pending<()>>,
+    pending_parts: Vec<BucketFuture<()>>,
 }
 
 impl<'a, H: RemoteHost> ObjectWriter<'a, H> {
@@ -90,7 +90,7 @@ impl<'a, H: RemoteHost> ObjectWriter<'a, H> {
         Ok(())
     }
 
-    /// The part's memory is released when the bucket's client drops it.
+    /// Takes the buffered part. Its memory permit is released when the object store client drops the buffer.
     fn take_part(&mut self) -> Bytes {
         let (mut part, permit) = self.part.take().expect("a part is buffered");
         part.shrink_to_fit();

@@ -1,7 +1,8 @@
-//! Deletes the shard's [reassigned replicas](ReassignedReplica) once their chunks are verified, and keeps the
-//! others as strays.
+//! Deletes the shard's [reassigned replicas](ReassignedReplica) once their chunks are verified. A replica
+//! with a damaged chunk or of an unknown partition is kept as a stray.
 //!
-//! Verification reads all records, which costs as much as the new replicas would have copied without tiering.
+//! Verification reads all records, which is as much data as the new replicas would have copied without
+//! tiering.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -37,8 +38,8 @@ pub(super) async fn run<H: RemoteHost>(host: Rc<H>) {
     }
 }
 
-/// Verifies and deletes the reassigned replicas. Returns the backoff in ms if one must be retried; its
-/// verification then resumes at its offset in `verified_ends`.
+/// Verifies and deletes the reassigned replicas. Returns the backoff in ms if any verification must be
+/// retried. `verified_ends` holds the offset at which each retry resumes.
 async fn release_all<H: RemoteHost>(
     host: &Rc<H>,
     verified_ends: &mut BTreeMap<PathBuf, Offset>,
@@ -51,7 +52,7 @@ async fn release_all<H: RemoteHost>(
             drop(image);
             match is_deleted {
                 true => delete(&**host, &replica).await?,
-                false => host.store().set_aside_reassigned(&replica, None).await?,
+                false => host.store().move_reassigned_to_strays(&replica, None).await?,
             }
             continue;
         };
@@ -64,7 +65,7 @@ async fn release_all<H: RemoteHost>(
             Ok(()) => delete(&**host, &replica).await?,
             Err(TieringError::LastCopy(cause)) => {
                 broker_log::error!(partition, %cause, "a reassigned replica may have the last copy of a chunk");
-                host.store().set_aside_reassigned(&replica, Some(&name)).await?;
+                host.store().move_reassigned_to_strays(&replica, Some(&name)).await?;
             }
             Err(error) => {
                 backoff_ms = backoff_ms.max(Some(eviction::report_failure(&**host, id, &partition, &error)));
@@ -133,7 +134,7 @@ async fn verify_chunk(
 ) -> Result<(), TieringError> {
     let remote = host.remote();
     acquire_quota(host, &remote.settings.fetch_quota, chunk.bytes as usize).await;
-    let _transfer = remote.transfers.acquire().await;
+    let _transfer = remote.transfer_permits.acquire().await;
     match host.is_closing() {
         true => Err(TieringError::Outdated),
         false => eviction::verify_chunk(host, id, chunk, start, true).await,

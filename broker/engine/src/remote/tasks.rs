@@ -15,8 +15,8 @@ use super::{
 };
 use crate::invariants::invariant;
 
-/// The number of consecutive failures expected during a failover or startup, which are not reported. Bucket
-/// errors are always reported.
+/// The number of consecutive failures that go unreported, because they are expected during a failover or
+/// startup. Bucket errors and divergence are always reported.
 const TOLERATED_FAILURES: u32 = 10;
 
 /// Starts tiered storage. The shard's logs must be open, with their leadership applied.
@@ -97,7 +97,7 @@ fn is_due<H: RemoteHost>(host: &H, writer: &ManifestWriter<H::Disk>) -> bool {
                     || manifest.end < writer.log.local_start_offset()
                     || writer.log.due_eviction().is_some()
                     || eviction::end_of_tiered_damage(host, writer).is_some()
-                    || eviction::is_handover_due(host, writer)
+                    || eviction::is_reassignment_check_due(host, writer)
                     || now_ms >= writer.next_retention_ms.get()
                     || upload::due_end(host, writer).is_some()
             }
@@ -137,7 +137,7 @@ async fn maintain_log<H: RemoteHost>(
         writer.commit(host, |_| Some(Vec::new())).await?;
         eviction::evict_damaged(host, writer).await?;
         eviction::evict(host, &writer.log).await;
-        eviction::verify_for_handover(host, writer).await;
+        eviction::verify_for_reassignment(host, writer).await;
         if host.now_ms() >= writer.next_retention_ms.get() {
             writer.next_retention_ms.set(
                 host.now_ms()

@@ -79,7 +79,7 @@ impl<D: Disk> ManifestWriter<D> {
     }
 
     /// Returns whether the log may have lost its tail and has no other replica.
-    pub(crate) fn has_lost_end(&self) -> bool {
+    pub(crate) fn has_lost_tail(&self) -> bool {
         self.log.damage().is_incomplete && !self.log.is_replicated()
     }
 
@@ -117,7 +117,7 @@ impl<D: Disk> ManifestWriter<D> {
     }
 
     /// Opens the manifest, which fences earlier writers. Stores `initial` if the catalog has no manifest.
-    pub(crate) async fn fence_others(
+    pub(crate) async fn fence_earlier_writers(
         &self,
         host: &Rc<impl RemoteHost<Disk = D>>,
         initial: Manifest,
@@ -135,7 +135,7 @@ impl<D: Disk> ManifestWriter<D> {
             host.create_catalog().await.map_err(TieringError::Catalog)?;
         }
         let initial = recovery::check_catalog(host, self).await?;
-        let manifest = self.fence_others(host, initial).await?;
+        let manifest = self.fence_earlier_writers(host, initial).await?;
         if manifest.end < self.log.local_start_offset() {
             // The catalog has changed since it was checked.
             return Err(TieringError::Outdated);
@@ -143,7 +143,7 @@ impl<D: Disk> ManifestWriter<D> {
         if self.log.is_unverified() {
             self.reconcile(host, &manifest).await?;
         }
-        if self.has_lost_end() && self.log.offsets().log_end_offset < manifest.end {
+        if self.has_lost_tail() && self.log.offsets().log_end_offset < manifest.end {
             // The only replica has lost its tail. The log stays marked incomplete, but regains the records in
             // the bucket.
             host.store().restart_with(&self.log.id(), manifest.end, &Seed::at_end_of(&manifest)).await?;
@@ -156,8 +156,8 @@ impl<D: Disk> ManifestWriter<D> {
         Ok(manifest)
     }
 
-    /// Reconciles the log with the bucket, which is authoritative after an unclean election. A log that lacks
-    /// the tiered end restarts there.
+    /// Reconciles the log with the bucket, which is authoritative after an unclean election. A log that does
+    /// not match the uploaded records is discarded and restarts at the manifest's end.
     async fn reconcile(
         &self,
         host: &Rc<impl RemoteHost<Disk = D>>,
@@ -208,7 +208,8 @@ impl<D: Disk> ManifestWriter<D> {
         Ok(self.install(self.send(host, Command::Update(new, garbage)).await?.ok_or(TieringError::Outdated)?))
     }
 
-    /// Returns the open manifest, which matches the catalog's unless a later leader has opened it.
+    /// Returns the cached manifest if it is open. It matches the catalog unless a later leader has fenced
+    /// this writer.
     pub(crate) async fn current(&self) -> Result<Rc<Manifest>, TieringError> {
         if self.failures.get() > 0 && !self.is_open.get() {
             return Err(TieringError::Outdated);
@@ -234,7 +235,7 @@ impl<D: Disk> ManifestWriter<D> {
             && let Some(existing) = self.send(host, Command::Describe).await?
             && (existing.tiering_epoch < self.log.config().tiering_epoch || existing.extents.is_empty())
         {
-            let emptied = self.fence_others(host, self.new_manifest(&**host, Offset::ZERO)).await?;
+            let emptied = self.fence_earlier_writers(host, self.new_manifest(&**host, Offset::ZERO)).await?;
             if !emptied.extents.is_empty() {
                 return Err(TieringError::Outdated);
             }

@@ -21,7 +21,7 @@ const LOGGER: &str = "broker::repair::accept";
 #[derive(Debug, Clone, Copy)]
 pub struct LossRequest {
     pub id: TopicIdPartition,
-    /// The first offset of a missing range, or the end of an incomplete log.
+    /// The first offset of a missing range, or the log end offset of a log that may have lost its tail.
     pub start: Offset,
     /// The end of the missing range.
     pub end: Offset,
@@ -96,7 +96,7 @@ async fn check_unrecoverable<H: ControllerHost>(
         }
     }
     links.close();
-    let reason = match peers.uncertain().first() {
+    let reason = match peers.unreadable_peers().first() {
         _ if from < loss.end => {
             format!("Another replica has offset {from}; the broker is repairing the log.")
         }

@@ -128,7 +128,7 @@ async fn handle_append<H: Host>(
     release::add_previous_epoch(hosted, &mut received);
     let ReceivedAppend { route, append, consumer_start_offset, batches, .. } = &received;
     let Some((spans, batches)) = parse_batches(batches) else {
-        // The frame arrived as it was sent, so a resend would not help. Without a reply, this partition falls
+        // The leader's own copy is corrupt, so a resend would not help. Without a reply, this partition falls
         // out of sync while the others on the link continue.
         broker_log::error!(
             partition = %hosted.id, leader = route.leader.0, offset = append.previous_end.0,
@@ -152,7 +152,8 @@ async fn handle_append<H: Host>(
     let mut effects = Vec::new();
     hosted.record_leader_contact(contact);
     if hosted.log.check_writable(&batches).is_err() {
-        // Only the reserve is left. The link stays up for internal topics and markers.
+        // Only the reserved disk space is left. The link stays up for internal topics and transaction
+        // markers.
         host.replicas().resend_when_writable(*route);
         // A message that leaves a gap stores nothing. Its reply makes the leader probe, and so stop
         // streaming.
@@ -162,7 +163,7 @@ async fn handle_append<H: Host>(
             return;
         }
     }
-    let was_suspect = hosted.may_lack_tombstones();
+    let may_lack_tombstones = hosted.may_lack_tombstones();
     let outcome = loop {
         // Retention may have moved the log start, and a truncation below it would fail.
         update_log_start(hosted);
@@ -182,14 +183,14 @@ async fn handle_append<H: Host>(
     };
     match outcome {
         AppendOutcome::Rejected | AppendOutcome::Diverged { .. } => {}
-        AppendOutcome::Corrupt(problem) => {
-            hosted.log.take_offline(problem);
+        AppendOutcome::Corrupt(reason) => {
+            hosted.log.take_offline(reason);
             return host.replicas().remove(&hosted.id);
         }
         AppendOutcome::Store { restart_at, truncate_to, skip, log_start_offset } => {
             let match_end = spans.last().map_or(append.previous_end, |last| last.end_offset);
             former_log::discard_if_catching_up(hosted, match_end, append).await;
-            if was_suspect && restart_at.is_some() {
+            if may_lack_tombstones && restart_at.is_some() {
                 former_log::save(hosted, *consumer_start_offset).await;
             }
             let restart =
@@ -383,8 +384,8 @@ async fn append_one<H: Host>(
     Err(ReadError::Deleted)
 }
 
-/// Removes a replica whose log no longer matches its state machine. A deleted or closing log is ignored, an
-/// offline log is reported, and any other error stops the broker.
+/// Removes a replica whose log no longer matches its state machine. The error is ignored if the log is
+/// deleted or closing, and logged if it is offline. Any other error stops the broker.
 fn fail_replica<H: Host>(host: &Rc<H>, hosted: &HostedReplica<H::Disk>, error: ReadError) {
     match error {
         ReadError::Deleted | ReadError::Storage(storage::StorageError::Closing) => {}

@@ -177,8 +177,7 @@ struct Cluster {
     sizes: FrameSizes,
     /// Runs tasks one step at a time, which simulates slow disks and lets crashes interrupt operations.
     is_slow: bool,
-    /// While this broker is out of sync, its partition states show a reassignment adding it to a compacted
-    /// topic.
+    /// The broker that a reassignment is adding to a compacted topic, for as long as it is out of sync.
     adding_compacted: Option<BrokerId>,
 }
 
@@ -287,9 +286,10 @@ impl Cluster {
             for node in self.nodes.iter_mut().filter(|node| nodes.contains(&node.id.0)) {
                 if let Some(process) = &mut node.process {
                     let is_adding_compacted =
-                        self.adding_compacted == Some(node.id) && !state.is_eligible(node.id);
-                    let follows_gap = process.host.replicas.get(&id).is_none();
-                    let state = PartitionState { is_adding_compacted, follows_gap, ..state.clone() };
+                        self.adding_compacted == Some(node.id) && !state.is_complete(node.id);
+                    let may_have_missed_states = process.host.replicas.get(&id).is_none();
+                    let state =
+                        PartitionState { is_adding_compacted, may_have_missed_states, ..state.clone() };
                     replicas::on_state_changed(&process.host, &id, state);
                     process.pool.run_until_stalled();
                 }
@@ -434,15 +434,15 @@ impl Cluster {
     fn apply_actions(&mut self, loses_replies: bool) {
         let is_slow = self.is_slow;
         for index in 0..self.nodes.len() {
-            let me = self.nodes[index].id;
+            let broker_id = self.nodes[index].id;
             let Some(process) = &mut self.nodes[index].process else { continue };
             process.run(is_slow);
             for action in process.host.actions.take() {
                 match action {
-                    Action::CloseLink(route) => self.open_link(route.leader, me),
-                    Action::Reply(route, _) if loses_replies => self.open_link(route.leader, me),
-                    Action::Reply(route, replies) => self.deliver_replies(me, route, replies),
-                    Action::Propose(id, proposal) => self.alter(me, id, &proposal),
+                    Action::CloseLink(route) => self.open_link(route.leader, broker_id),
+                    Action::Reply(route, _) if loses_replies => self.open_link(route.leader, broker_id),
+                    Action::Reply(route, replies) => self.deliver_replies(broker_id, route, replies),
+                    Action::Propose(id, proposal) => self.alter_partition(broker_id, id, &proposal),
                 }
             }
         }
@@ -460,7 +460,7 @@ impl Cluster {
         }
     }
 
-    fn alter(&mut self, from: BrokerId, id: TopicIdPartition, proposal: &AlterPartition) {
+    fn alter_partition(&mut self, from: BrokerId, id: TopicIdPartition, proposal: &AlterPartition) {
         let (leader_epoch, partition_epoch) = (proposal.leader_epoch, proposal.partition_epoch);
         let request = IsrProposal {
             sender: from,
@@ -650,7 +650,7 @@ impl Random {
 }
 
 /// Asserts that all logs are identical and contain every acknowledged batch once, in order.
-fn check(cluster: &mut Cluster, producers: &[Producer], context: &str) {
+fn assert_logs_consistent(cluster: &mut Cluster, producers: &[Producer], context: &str) {
     for (partition, producer) in producers.iter().enumerate() {
         let partition = partition as i32;
         let first = cluster.content(0, partition);
@@ -691,7 +691,7 @@ fn batches_are_committed_and_replicated_to_all_nodes() {
         assert!(producer.acknowledged >= 40, "{}", producer.acknowledged);
     }
     cluster.settle();
-    check(&mut cluster, &producers, "without faults");
+    assert_logs_consistent(&mut cluster, &producers, "without faults");
 }
 
 #[test]
@@ -723,12 +723,12 @@ fn a_restarted_follower_catches_up_from_segments_with_a_rate_limit_set() {
     for _ in 0..10 {
         cluster.settle();
     }
-    check(&mut cluster, &producers, "after catching up");
+    assert_logs_consistent(&mut cluster, &producers, "after catching up");
     let cold_reads: u64 = cluster.nodes[..2]
         .iter()
         .map(|node| node.process.as_ref().unwrap().host.store.stats().cold_reads)
         .sum();
-    assert!(cold_reads > 0, "the follower was served from segments");
+    assert!(cold_reads > 0, "the follower must be served from segments");
 }
 
 #[test]
@@ -815,7 +815,7 @@ fn a_late_message_from_a_former_leader_does_not_redirect_replies() {
     cluster.append(0, 0, &batch(1, 0, 10)).map(drop).unwrap();
     cluster.transfer_frame(0, 1, false);
     cluster.apply_actions(false);
-    let late = cluster.next_frame(0, 2).expect("the batch");
+    let late = cluster.next_frame(0, 2).expect("a frame must be ready");
     let full = full_disk_of_broker_0();
     let moved = move_leaders_off_full_disks(cluster.view(), &full).records;
     cluster.replay(moved);
@@ -836,7 +836,7 @@ fn a_late_message_from_a_former_leader_does_not_redirect_replies() {
         }
         cluster.nodes[2].process.as_mut().unwrap().pool.try_run_one();
     }
-    assert!(bytes_in() > before, "the batch arrived from the new leader");
+    assert!(bytes_in() > before, "the batch must arrive from the new leader");
     cluster.receive_frame(0, 2, late);
     cluster.is_slow = false;
     cluster.settle();
@@ -871,7 +871,7 @@ fn a_late_message_on_a_broken_link_does_not_redirect_replies() {
     let mut cluster = Cluster::new(7, "1");
     cluster.settle();
     cluster.append(0, 0, &batch(1, 0, 10)).map(drop).unwrap();
-    let late = cluster.next_frame(0, 2).expect("the batch");
+    let late = cluster.next_frame(0, 2).expect("a frame must be ready");
     cluster.open_link(BrokerId(0), BrokerId(2));
     cluster.transfer_frame(0, 2, false);
     cluster.apply_actions(false);
@@ -899,7 +899,11 @@ fn readers_on_a_follower_are_woken_by_commits_and_leader_changes() {
     cluster.append(0, 0, &batch(1, 0, 10)).map(drop).unwrap();
     cluster.settle();
     assert_eq!(signal.wait().now_or_never(), Some(()));
-    assert_eq!(log.offsets().high_watermark, Offset(1), "without any further record");
+    assert_eq!(
+        log.offsets().high_watermark,
+        Offset(1),
+        "the high watermark must arrive without another batch"
+    );
 
     log.subscribe(&signal);
     assert_eq!(signal.wait().now_or_never(), None);
@@ -977,7 +981,7 @@ fn nothing_acknowledged_is_lost_when_nodes_crash_and_links_break() {
             }
         }
         cluster.settle();
-        check(&mut cluster, &producers, &format!("seed {seed}"));
+        assert_logs_consistent(&mut cluster, &producers, &format!("seed {seed}"));
         acknowledged += producers.iter().map(|producer| producer.acknowledged).sum::<i32>();
     }
     assert!(acknowledged as u64 > seeds * 20, "{acknowledged} were acknowledged in {seeds} runs");

@@ -11,7 +11,8 @@ use storage::TopicIdPartition;
 use super::ShareHost;
 use crate::node::share_sessions::Holder;
 
-/// franz-go abandons its session if a response arrives 5 s after the request's maximum wait.
+/// The maximum wait for acknowledgements to become durable. franz-go abandons its session if a response
+/// arrives 5 s after the request's maximum wait.
 const TIMEOUT: Duration = Duration::from_secs(4);
 
 /// Applies acknowledgements immediately. The future completes when they are durable. After a timeout, they
@@ -34,7 +35,7 @@ pub fn apply<H: ShareHost>(
     let host = Rc::clone(host);
     async move {
         let (queue, write) = applied.ok_or(ErrorCode::INVALID_RECORD_STATE)??;
-        let is_durable = || is_immediate || queue.confirmed_write.get() >= write;
+        let is_durable = || is_immediate || queue.durable_write.get() >= write;
         let completed = queue.written.wait_until(|| is_durable() || queue.is_closed.get());
         host.timeout(TIMEOUT, completed).await.ok_or(ErrorCode::COORDINATOR_NOT_AVAILABLE)?;
         if is_durable() { Ok(()) } else { Err(ErrorCode::NOT_LEADER_OR_FOLLOWER) }

@@ -21,10 +21,10 @@ use crate::node::share_sessions::Holder;
 /// The estimated memory of a queue with its tasks, and of each of its sessions.
 const QUEUE_BYTES: usize = 8 << 10;
 const HOLDER_BYTES: usize = 96;
-/// The limit on unfinished records while the shard's queues exceed their memory.
-const UNFINISHED_WHEN_FULL: i64 = 100;
-/// Fetches are woken one at a time. If the woken fetch does not acquire records within this time, the next is
-/// woken.
+/// The limit on a queue's in-flight records while the shard's queues are at their memory limit.
+const IN_FLIGHT_MAX_WHEN_FULL: i64 = 100;
+/// The time that a woken fetch has to acquire records before the next one is woken. Fetches are woken one at
+/// a time.
 const HANDOFF_MS: i64 = 5;
 
 pub(super) struct Queue<D: Disk> {
@@ -38,27 +38,29 @@ pub(super) struct Queue<D: Disk> {
     /// The fencing token of the loaded state.
     pub token: Cell<i64>,
     pub is_closed: Cell<bool>,
-    /// Nothing is delivered while acknowledgements cannot be stored.
+    /// Whether the last state write failed. No records are delivered while acknowledgements cannot be stored.
     pub is_write_failing: Cell<bool>,
     /// Whether the last read found nothing below the end of the log. Cleared when the timer task next runs.
     pub last_read_was_empty: Cell<bool>,
-    /// For each session, its [assignment](Holder::assignment_version) and the write that proves that no reset
-    /// preceded the assignment.
+    /// For each session, its [assignment version](Holder::assignment_version) and the number of the state
+    /// write that must be durable before it may acquire records. That write detects an offset reset made
+    /// before the assignment.
     holders: RefCell<BTreeMap<HolderId, (usize, u64)>>,
     waiters: RefCell<VecDeque<Weak<WakeSignal>>>,
     /// The deadline for the last woken fetch to acquire records.
     pub handoff_until: Cell<Option<MonotonicMs>>,
     /// Serializes the reads of fetches.
     pub read_lock: tokio::sync::Mutex<()>,
-    /// The last durable write. Outlives `core` for the sake of pending acknowledgements.
-    pub confirmed_write: Cell<u64>,
+    /// The number of the last durable state write. Kept outside `core`, because pending acknowledgements read
+    /// it after the queue is closed.
+    pub durable_write: Cell<u64>,
     /// Notified when a write succeeds or the queue is closed.
     pub written: Notify,
     pub write_signal: WakeSignal,
     pub timer: Rc<WakeSignal>,
     /// When the timer task wakes next.
     pub timer_at: Cell<MonotonicMs>,
-    /// The metadata offset and the memory state that the configs were derived from.
+    /// The metadata offset and the value of `Queues::is_full` when the config was last computed.
     configured_for: Cell<Option<(i64, bool)>>,
     bytes: Cell<usize>,
 }
@@ -79,7 +81,7 @@ impl<D: Disk> Queue<D> {
             waiters: RefCell::default(),
             handoff_until: Cell::default(),
             read_lock: tokio::sync::Mutex::default(),
-            confirmed_write: Cell::default(),
+            durable_write: Cell::default(),
             written: Notify::default(),
             write_signal: WakeSignal::default(),
             timer: WakeSignal::new(),
@@ -111,7 +113,7 @@ impl<D: Disk> Queue<D> {
                 .iter()
                 .zip(core.take_events())
                 .for_each(|(counter, count)| counter.add(count));
-            self.confirmed_write.set(core.durable_write());
+            self.durable_write.set(core.durable_write());
             if core.last_write() > core.durable_write() {
                 self.write_signal.wake();
             }
@@ -180,9 +182,9 @@ impl<D: Disk> Queue<D> {
     }
 
     /// Whether the session may acquire records.
-    pub(crate) fn admits(&self, holder: &Holder) -> bool {
+    pub(crate) fn may_acquire(&self, holder: &Holder) -> bool {
         let write = self.holders.borrow().get(&holder.id).copied();
-        !holder.is_closed() && write.is_some_and(|(_, write)| write <= self.confirmed_write.get())
+        !holder.is_closed() && write.is_some_and(|(_, write)| write <= self.durable_write.get())
     }
 
     pub(crate) fn add_holder(&self, host: &impl ShareHost, holder: &Holder) {
@@ -209,7 +211,7 @@ impl<D: Disk> Queue<D> {
         let mut config =
             ShareConfig::from_configs(host.image().group_configs(&self.group), host.groups().config());
         if host.queues().is_full() {
-            config.max_unfinished = config.max_unfinished.min(UNFINISHED_WHEN_FULL);
+            config.max_in_flight = config.max_in_flight.min(IN_FLIGHT_MAX_WHEN_FULL);
         }
         config
     }
@@ -229,8 +231,8 @@ impl<D: Disk> Queue<D> {
         if !is_leader || host.is_closing() {
             self.close(host);
         }
-        let basis = Some((image.next_offset(), host.queues().is_full()));
-        if self.configured_for.replace(basis) != basis {
+        let config_inputs = Some((image.next_offset(), host.queues().is_full()));
+        if self.configured_for.replace(config_inputs) != config_inputs {
             self.update(host, |core| core.set_config(self.config(host), host.now_ms()));
         }
         !self.is_closed.get()

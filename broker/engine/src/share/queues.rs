@@ -18,9 +18,9 @@ use crate::data::partitions::LeaderPartition;
 use crate::node::share_sessions::Holder;
 
 const LOGGER: &str = "broker::share";
-/// Queues may use 1/N of a shard's memory.
+/// The divisor of a shard's memory that gives the memory limit of its queues.
 const MEMORY_FRACTION: u64 = 16;
-/// Dead letters in flight may use 1/N of a shard's memory.
+/// The divisor of a shard's memory that gives the budget for dead letters in flight.
 const DEAD_LETTER_MEMORY_FRACTION: u64 = 64;
 
 type GroupQueues<D> = BTreeMap<TopicIdPartition, Rc<Queue<D>>>;
@@ -30,7 +30,8 @@ pub struct Queues<D: Disk> {
     groups: RefCell<BTreeMap<Arc<str>, GroupQueues<D>>>,
     pub(super) bytes: Cell<usize>,
     bytes_max: usize,
-    /// Separate from the request budget, so that a slow dead-letter topic does not stall other clients.
+    /// The memory for dead letters in flight. Separate from the request budget, so that a slow dead-letter
+    /// topic does not stall other clients.
     pub(super) dead_letter_budget: Budget,
     pub(super) events: [Counter; Event::NAMES.len()],
     pub(super) dead_letters: Counter,
@@ -103,13 +104,13 @@ impl<D: Disk> Queues<D> {
         }
         let groups = self.groups.borrow();
         let queues = || groups.values().flat_map(BTreeMap::values);
-        let unfinished: i64 = queues().filter_map(|queue| queue.inspect(|core| core.unfinished())).sum();
+        let in_flight: i64 = queues().filter_map(|queue| queue.inspect(|core| core.in_flight())).sum();
         for (name, help, value) in [
             ("broker_share_partitions", "Share partitions that are loaded.", queues().count() as f64),
             (
                 "broker_share_unfinished_records",
                 "Records that are locked, or wait for a retry or a dead letter.",
-                unfinished as f64,
+                in_flight as f64,
             ),
             (
                 "broker_share_memory_bytes",
@@ -126,10 +127,10 @@ impl<D: Disk> Queues<D> {
 pub(super) fn attach<H: ShareHost>(
     host: &Rc<H>,
     holder: &Holder,
-    led: LeaderPartition,
+    partition: LeaderPartition,
 ) -> Result<Rc<Queue<H::Disk>>, ErrorCode> {
     let queues = host.queues();
-    let queue = match queues.get(&holder.group, &led.id).filter(|queue| queue.refresh(&**host)) {
+    let queue = match queues.get(&holder.group, &partition.id).filter(|queue| queue.refresh(&**host)) {
         Some(queue) => queue,
         None if queues.is_full() => {
             queues.state_failures.increment();
@@ -140,14 +141,14 @@ pub(super) fn attach<H: ShareHost>(
             return Err(ErrorCode::UNKNOWN_SERVER_ERROR);
         }
         None => {
-            let log = host.store().partition(&led.id).ok_or(ErrorCode::NOT_LEADER_OR_FOLLOWER)?;
-            let queue = Rc::new(Queue::new(Arc::clone(&holder.group), log, led.leader_epoch));
+            let log = host.store().partition(&partition.id).ok_or(ErrorCode::NOT_LEADER_OR_FOLLOWER)?;
+            let queue = Rc::new(Queue::new(Arc::clone(&holder.group), log, partition.leader_epoch));
             queues
                 .groups
                 .borrow_mut()
                 .entry(Arc::clone(&holder.group))
                 .or_default()
-                .insert(led.id, Rc::clone(&queue));
+                .insert(partition.id, Rc::clone(&queue));
             if !queue.refresh(&**host) {
                 return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER);
             }

@@ -67,7 +67,7 @@ async fn authorize_and_forward(call: &Call) -> ForwardResult {
             let mut request: messages::$request<'_> = call.decode()?;
             let denied = $handler::take_denied(call, &mut request);
             let changed = (!denied.is_empty()).then_some((&request, call.version));
-            forward(call, changed, |response| $handler::complete(call, response, denied)).await
+            forward(call, changed, |response| $handler::amend_response(call, response, denied)).await
         }};
     }
     let may_have_old_controller = call.shard.image().format_version() < FormatVersion::V2;
@@ -133,7 +133,8 @@ fn has_cluster_permissions(call: &Call) -> bool {
     required.all(|permission| call.is_visible(permission.operation, ResourceType::Cluster, CLUSTER_NAME))
 }
 
-/// Clients need no permission for tokens of their own (KIP-373).
+/// Returns whether the client may create a token for the requested owner. A client's own tokens need no
+/// permission (KIP-373).
 fn may_create_token(call: &Call) -> Result<bool, FatalRequestError> {
     let request: messages::CreateDelegationTokenRequest<'_> = call.decode()?;
     let Some(name) = request.owner_principal_name.as_deref().filter(|name| !name.is_empty()) else {
@@ -146,12 +147,12 @@ fn may_create_token(call: &Call) -> Result<bool, FatalRequestError> {
     }))
 }
 
-/// Sends the original request, or `rewritten` in the given version, and lets `complete` amend the response.
-/// The controller's throttle time applies to the client's connection.
+/// Sends the original request, or `rewritten` in the given version, and passes the response to
+/// `amend_response`. The controller's throttle time applies to the client's connection.
 async fn forward<'q, Q: Request<'q>>(
     call: &Call,
     rewritten: Option<(&Q, i16)>,
-    complete: impl for<'r> FnOnce(&mut Q::Response<'r>),
+    amend_response: impl for<'r> FnOnce(&mut Q::Response<'r>),
 ) -> ForwardResult {
     let name = call.key.name();
     let frame = match rewritten {
@@ -172,7 +173,7 @@ async fn forward<'q, Q: Request<'q>>(
         decode_response_frame::<Q::Response<'_>>(&reply.response, call.version).map_err(|error| {
             FatalRequestError::new(format!("invalid {name} response from the active controller: {error}"))
         })?;
-    complete(&mut response);
+    amend_response(&mut response);
     call.pause(response.throttle_time_ms());
     call.respond(&response).map(Some)
 }

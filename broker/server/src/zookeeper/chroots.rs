@@ -1,12 +1,12 @@
 //! Several local clusters behind one ZooKeeper port: `zookeeper.connect=localhost:2181/a` and
 //! `localhost:2181/b`.
 //!
-//! Only one broker can hold the port. Each broker also listens on a private port, and registers that in a
-//! shared directory: a file whose name is the port, whose content is the chroot, and which is locked while
-//! the broker runs. The holder forwards requests under another cluster's chroot through a session of their
-//! own, one at a time. That session ends with the connection, so clients cannot resume their sessions while
-//! there is another cluster. A `multi` that spans clusters is rejected, because no tree could apply it
-//! atomically.
+//! Only one broker can bind the port. Each broker also listens on a private port, and registers it in a
+//! shared directory with a file that is named after the port, contains the chroot, and is locked while the
+//! broker runs. The broker with the shared port forwards requests under another cluster's chroot one at a
+//! time, through a separate session with that cluster. That session ends with the connection, so clients
+//! cannot resume their sessions while another cluster is running. A `multi` that spans clusters is rejected,
+//! because no tree could apply it atomically.
 
 use std::cell::RefCell;
 use std::cmp::Ordering;
@@ -37,10 +37,10 @@ const LOGGER: &str = "broker::znodes::chroots";
 
 const TIMEOUT: Duration = Duration::from_secs(10);
 const RECEIVE_BYTES: usize = 4 << 10;
-/// Credentials beyond this size are not replayed to other clusters.
+/// The size of `Router::preamble` beyond which further credentials are not replayed to other clusters.
 const PREAMBLE_BYTES_MAX: usize = 64 << 10;
 
-/// Registers a private port for as long as the file is open.
+/// Registers a private port for as long as the returned file is open.
 pub fn register(directory: &Path, port: u16, chroot: &str) -> io::Result<File> {
     fs::create_dir_all(directory)?;
     let path = directory.join(port.to_string());
@@ -52,25 +52,26 @@ pub fn register(directory: &Path, port: u16, chroot: &str) -> io::Result<File> {
 
 /// One connection's routes to the other clusters.
 pub(super) struct Router {
-    /// The private port for each chroot; none for this cluster's own.
+    /// The private port for each chroot. `None` for this cluster's chroot.
     ports: BTreeMap<String, Option<u16>>,
     sessions: BTreeMap<u16, Rc<RefCell<TcpStream>>>,
-    /// The connect request and the credentials so far, with which each session begins.
+    /// The connect request and the auth requests received so far, replayed at the start of each forwarding
+    /// session.
     preamble: Vec<u8>,
     client: Rc<Client>,
 }
 
 /// Receives the responses and events of all clusters.
 struct Client {
-    front: Rc<ZnodeConnection>,
-    /// The mounts to add to the response of the outstanding request.
+    connection: Rc<ZnodeConnection>,
+    /// The other clusters' chroots to add to the response of the outstanding request.
     mounts: RefCell<Option<Mounts>>,
 }
 
 impl Client {
     fn deliver(&self, mut delivery: Delivery) {
         self.mounts.borrow_mut().take_if(|mounts| mounts.patch(&mut delivery));
-        self.front.enqueue(delivery);
+        self.connection.enqueue(delivery);
     }
 }
 
@@ -80,7 +81,7 @@ impl Router {
         directory: &Path,
         own_chroot: &str,
         connect_request: &[u8],
-        front: &Rc<ZnodeConnection>,
+        connection: &Rc<ZnodeConnection>,
     ) -> Option<Router> {
         let running = fs::read_dir(directory).ok()?.filter_map(|entry| {
             let path = entry.ok()?.path();
@@ -95,7 +96,7 @@ impl Router {
             ports,
             sessions: BTreeMap::new(),
             preamble: connect_request.to_vec(),
-            client: Rc::new(Client { front: Rc::clone(front), mounts: RefCell::default() }),
+            client: Rc::new(Client { connection: Rc::clone(connection), mounts: RefCell::default() }),
         })
     }
 
@@ -114,8 +115,8 @@ impl Router {
         let rejection = self.rejection(xid, &request);
         let target = match request {
             _ if rejection.is_some() => None,
-            Request::GetEphemerals { prefix } => self.owner(prefix),
-            _ => request.path().and_then(|path| self.owner(path)),
+            Request::GetEphemerals { prefix } => self.owner_port(prefix),
+            _ => request.path().and_then(|path| self.owner_port(path)),
         };
         self.client.mounts.replace(Mounts::for_request(xid, &request, |path| self.mounts_below(path)));
         // Clients send no pings while they are busy, but all their sessions must stay alive.
@@ -135,7 +136,7 @@ impl Router {
             runtime::spawn(relay_responses(Rc::clone(&stream), Rc::clone(&self.client)));
             self.sessions.insert(port, stream);
         }
-        self.client.front.pending_requests.update(|count| count + usize::from(target.is_some()));
+        self.client.connection.pending_requests.update(|count| count + usize::from(target.is_some()));
         for (port, stream) in &self.sessions {
             send(stream, if target == Some(*port) { frame } else { &broadcast }.clone()).await?;
         }
@@ -144,25 +145,26 @@ impl Router {
         Ok(true)
     }
 
-    /// The private port of the cluster that has this path; none for this cluster.
-    fn owner(&self, path: &str) -> Option<u16> {
+    /// Returns the private port of the cluster that owns `path`, or `None` for this cluster.
+    fn owner_port(&self, path: &str) -> Option<u16> {
         self.ports.iter().rfind(|(chroot, _)| path::is_within(path, chroot)).and_then(|(_, port)| *port)
     }
 
     /// The children of `parent` that lead to the chroot of a cluster other than the one that owns `parent`.
     fn mounts_below(&self, parent: &str) -> Vec<String> {
-        let others = self.ports.iter().filter(|(_, port)| **port != self.owner(parent));
+        let others = self.ports.iter().filter(|(_, port)| **port != self.owner_port(parent));
         let steps = others.flat_map(|(chroot, _)| path::ancestors(chroot).filter_map(path::split));
         let names: BTreeSet<_> =
             steps.filter_map(|(ancestor, name)| (ancestor == parent).then_some(name)).collect();
         names.into_iter().map(str::to_owned).collect()
     }
 
-    /// The response to a `multi` that spans clusters.
+    /// Returns the error response if `request` is a `multi` that spans clusters.
     fn rejection(&self, xid: i32, request: &Request<'_>) -> Option<Vec<u8>> {
         let (Request::Multi(ops) | Request::MultiRead(ops)) = request else { return None };
         let first = ops.first()?.path();
-        let failed_index = ops.iter().map(Op::path).position(|path| self.owner(path) != self.owner(first))?;
+        let failed_index =
+            ops.iter().map(Op::path).position(|path| self.owner_port(path) != self.owner_port(first))?;
         broker_log::warn!(
             first,
             other = ops[failed_index].path(),
@@ -232,7 +234,7 @@ async fn relay_responses(stream: Rc<RefCell<TcpStream>>, client: Rc<Client>) {
             }
         }
     }
-    client.front.close();
+    client.connection.close();
 }
 
 async fn next_frame(stream: &RefCell<TcpStream>, buffer: &mut Vec<u8>) -> Option<Vec<u8>> {

@@ -16,14 +16,13 @@ use bytes::Bytes;
 /// The maximum size of one read.
 const RECEIVE_BYTES: usize = 64 << 10;
 const RECEIVE_BYTES_MIN: usize = 4 << 10;
-/// The connection is closed when its unsent TLS records exceed this size, which means that the client is not
-/// reading.
+/// The size of unsent TLS records above which the connection is closed, because the client is not reading.
 const ENCRYPTED_BYTES_MAX: usize = 1 << 20;
 
-/// Shared by the tasks that receive and send.
+/// A client's socket and TLS state, shared by the receive and send tasks.
 pub(super) struct ClientSocket {
     pub stream: Rc<RefCell<TcpStream>>,
-    pub front: Rc<ZnodeConnection>,
+    pub connection: Rc<ZnodeConnection>,
     tls: Option<RefCell<Box<Tls>>>,
     /// TLS records that have not been written to the socket yet.
     encrypted: RefCell<SendQueue>,
@@ -32,10 +31,10 @@ pub(super) struct ClientSocket {
 impl ClientSocket {
     pub(crate) fn new(
         stream: Rc<RefCell<TcpStream>>,
-        front: Rc<ZnodeConnection>,
+        connection: Rc<ZnodeConnection>,
         tls: Option<Box<Tls>>,
     ) -> ClientSocket {
-        ClientSocket { stream, front, tls: tls.map(RefCell::new), encrypted: RefCell::default() }
+        ClientSocket { stream, connection, tls: tls.map(RefCell::new), encrypted: RefCell::default() }
     }
 
     /// The client's verified certificate.
@@ -43,8 +42,8 @@ impl ClientSocket {
         self.tls.as_ref()?.borrow().certificate().map(<[u8]>::to_vec)
     }
 
-    /// Appends the next plaintext to `buffer`, which is nothing during a TLS handshake. Returns false if the
-    /// connection is closed. TLS errors have the kind `InvalidData`.
+    /// Appends the next plaintext to `buffer`; a TLS handshake yields none. Returns false if the connection
+    /// is closed. TLS errors have the kind `InvalidData`.
     pub(crate) async fn receive(&self, buffer: &mut Vec<u8>) -> io::Result<bool> {
         let reserve_bytes = buffer.len().clamp(RECEIVE_BYTES_MIN, RECEIVE_BYTES);
         let Some(tls) = &self.tls else { return receive(&self.stream, buffer, reserve_bytes).await };
@@ -66,7 +65,7 @@ impl ClientSocket {
     fn queue(&self, records: Vec<u8>) {
         if !records.is_empty() {
             self.encrypted.borrow_mut().push([Bytes::from(records)]);
-            self.front.send_signal.wake();
+            self.connection.send_signal.wake();
         }
     }
 
@@ -76,12 +75,12 @@ impl ClientSocket {
     }
 
     pub(crate) fn has_unsent(&self) -> bool {
-        self.front.outgoing.borrow().bytes() + self.encrypted.borrow().bytes() > 0
+        self.connection.outgoing.borrow().bytes() + self.encrypted.borrow().bytes() > 0
     }
 
     /// Writes some of the queued data.
     pub(crate) fn poll_send(&self, cx: &mut Context<'_>) -> Poll<io::Result<usize>> {
-        let (mut plain, mut stream) = (self.front.outgoing.borrow_mut(), self.stream.borrow_mut());
+        let (mut plain, mut stream) = (self.connection.outgoing.borrow_mut(), self.stream.borrow_mut());
         let Some(tls) = &self.tls else { return plain.poll_send_copied(&mut stream, usize::MAX, cx) };
         let mut encrypted = self.encrypted.borrow_mut();
         if encrypted.bytes() == 0 {

@@ -55,9 +55,9 @@ const LOGGER: &str = "broker::net::connection";
 pub(super) const REQUEST_OVERHEAD_BYTES: usize = 2048;
 /// The number of receive and send rounds before the task yields.
 const ROUNDS_MAX: usize = 16;
-/// The task also yields after transferring this many bytes, if the shard has other work in flight. A socket
-/// may accept megabytes, and copying this much takes 0.1 ms. Without other work it does not yield, which
-/// would make cache reads a quarter slower.
+/// The number of bytes transferred before the task yields, if the shard has other work in flight. A socket
+/// may accept megabytes, and copying this much takes 0.1 ms. Without other work the limit does not apply,
+/// because yielding would make cache reads a quarter slower.
 const YIELD_BYTES: usize = 256 * 1024;
 
 /// The result of handling a request.
@@ -94,14 +94,15 @@ pub struct Connection {
     /// The listener that accepted the connection.
     pub listener: ListenerId,
     /// The client's authentication state.
-    pub login: RefCell<AuthState>,
+    pub auth_state: RefCell<AuthState>,
     /// Operations that have already been authorized on this connection.
     pub authorization_cache: RefCell<AuthorizationCache>,
     /// Set by ApiVersions.
     pub software: OnceCell<ClientSoftware>,
     /// The id of the fetch session last returned to the client, or 0.
     pub fetch_session: Cell<i32>,
-    /// Dropped when the connection closes, even after a move to another shard.
+    /// The sender behind `closed`. It moves between shards with the connection, and is dropped when the
+    /// connection closes.
     alive: OnceCell<tokio::sync::watch::Sender<()>>,
     conversion_lock: OnceCell<Arc<Mutex<()>>>,
     pub(super) affinity: RefCell<Affinity>,
@@ -112,8 +113,8 @@ pub struct Connection {
     paused_until_ms: Cell<u64>,
     /// The time spent polling this connection. `None` until `take_busy_time` enables the measurement.
     busy_time: Cell<Option<Duration>>,
-    /// Until this is set, the client may send only small requests, one at a time. Always set on listeners
-    /// without SASL.
+    /// Whether the client has authenticated. Until then, it may send only small requests, one at a time.
+    /// Always true on listeners without SASL.
     is_authenticated: Cell<bool>,
     started_at: Instant,
     close_request: RefCell<Option<CloseReason>>,
@@ -122,8 +123,8 @@ pub struct Connection {
 }
 
 impl Connection {
-    /// Whether the client has the address that it connected to, or the source address that this host uses for
-    /// it.
+    /// Whether the client is local: its IP address is either the server address of the connection, or this
+    /// host's source address for reaching that server address.
     pub fn is_from_this_host(&self) -> bool {
         let peer = self.peer.ip().to_canonical();
         peer == self.local.ip().to_canonical()
@@ -138,7 +139,7 @@ impl Connection {
             peer,
             local,
             listener,
-            login: RefCell::default(),
+            auth_state: RefCell::default(),
             authorization_cache: RefCell::default(),
             software: OnceCell::new(),
             fetch_session: Cell::new(0),
@@ -302,7 +303,7 @@ pub async fn serve(net: Rc<Net>, stream: TcpStream, peer: SocketAddr, listener: 
 pub(super) async fn serve_moved(net: Rc<Net>, moved: MovedConnection) {
     let mut connection = Connection::new(&net, moved.local, moved.peer, moved.listener).await;
     let state = Rc::get_mut(&mut connection).expect("not shared yet");
-    state.login = moved.login;
+    state.auth_state = moved.auth_state;
     state.is_authenticated = Cell::new(moved.is_authenticated);
     state.software = moved.software;
     state.fetch_session = Cell::new(moved.fetch_session);
@@ -409,7 +410,7 @@ impl Driver {
             local: connection.local,
             peer: connection.peer,
             listener: connection.listener,
-            login: RefCell::new(connection.login.take()),
+            auth_state: RefCell::new(connection.auth_state.take()),
             is_authenticated: connection.is_authenticated.get(),
             software: connection.software.clone(),
             fetch_session: connection.fetch_session.get(),
@@ -445,7 +446,7 @@ impl Driver {
     }
 
     fn poll_io(&mut self, cx: &mut Context<'_>) -> Poll<Exit> {
-        self.net.pulse.record_progress();
+        self.net.progress_signal.record_progress();
         self.take_close_request();
         self.reap_zero_copy();
         if let Some(yield_timer) = &mut self.yield_timer {
@@ -517,7 +518,7 @@ impl Driver {
 
     /// Whether the shard has other work in flight, such as other connections' requests or disk operations.
     fn has_other_work(&self) -> bool {
-        self.net.pulse.in_flight() > self.requests.len() as u64
+        self.net.progress_signal.in_flight() > self.requests.len() as u64
     }
 
     fn should_yield(&self) -> bool {

@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 use ahash::AHashMap;
 use broker_config::{Config, ZeroCopy};
 use broker_engine::metrics::RequestMetrics;
-use broker_runtime::Pulse;
+use broker_runtime::ProgressSignal;
 use broker_runtime::budget::Budget;
 use broker_runtime::metrics::{Counter, Samples};
 use broker_runtime::placement::ShardId;
@@ -52,7 +52,7 @@ pub struct ConnectionLimits {
     pub in_flight_max: usize,
     /// The size of unsent responses above which a connection is not read.
     pub queued_response_bytes: usize,
-    /// `connections.max.idle_timeout.ms`
+    /// `connections.max.idle.ms`
     pub idle_timeout: Duration,
     /// The maximum record lock duration of a share group.
     pub share_lock_max: Duration,
@@ -140,7 +140,7 @@ pub struct Net {
     pub(super) limits: ConnectionLimits,
     pub(super) services: Services,
     pub(super) budget: Budget,
-    pub(super) pulse: Arc<Pulse>,
+    pub(super) progress_signal: Arc<ProgressSignal>,
     pub(super) receive_buffers: SharedBuffers,
     /// Buffers for encrypted responses.
     pub(super) encrypt_buffers: SharedBuffers,
@@ -152,7 +152,7 @@ pub struct Net {
     connections_max: Cell<usize>,
     connections: RefCell<AHashMap<u64, Rc<Connection>>>,
     broker_connections: Arc<AtomicUsize>,
-    /// Set before the first connection, if there are such limits.
+    /// The per-address connection limits, if any are configured. Set before the first connection.
     pub per_ip: std::cell::OnceCell<Arc<PerIpLimits>>,
     next_id: Cell<u64>,
     started: Instant,
@@ -186,7 +186,7 @@ impl Net {
         shard: ShardId,
         limits: ConnectionLimits,
         budget: Budget,
-        pulse: Arc<Pulse>,
+        progress_signal: Arc<ProgressSignal>,
         broker_connections: Arc<AtomicUsize>,
         services: Services,
     ) -> Rc<Net> {
@@ -196,7 +196,7 @@ impl Net {
             limits,
             services,
             budget,
-            pulse,
+            progress_signal,
             receive_buffers: SharedBuffers::new(RECEIVE_BUFFER_BYTES),
             encrypt_buffers: SharedBuffers::new(max_encrypted_bytes(UNCONTENDED_ENCRYPT_CHUNK_BYTES)),
             counters: NetCounters::default(),

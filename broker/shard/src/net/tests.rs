@@ -17,7 +17,7 @@ use broker_config::{Config, HostPort};
 use broker_runtime::budget::Budget;
 use broker_runtime::mesh::{HasMesh, Mesh, mesh};
 use broker_runtime::placement::ShardId;
-use broker_runtime::{ExecutorThread, LivenessGuard, Pulse, spawn_executor};
+use broker_runtime::{ExecutorThread, ProgressSignal, ShardWatchdog, spawn_executor};
 use broker_transport::net::listener::{ListenerId, bind};
 use bytes::Bytes;
 use futures::FutureExt;
@@ -58,7 +58,7 @@ const ECHO_AND_CLOSE: i16 = 9;
 const COUNT_HELD: i16 = 10;
 /// The shard count of multi-shard servers.
 const SHARDS: usize = 2;
-/// No test depends on this; it turns a hang into a failure.
+/// The timeout that turns a hang into a failure. No passing test reaches it.
 const TEST_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// One shard of a [`TestServer`].
@@ -84,7 +84,7 @@ struct TestServer {
     moves: Arc<AtomicU64>,
     stops: Vec<oneshot::Sender<()>>,
     executors: Vec<ExecutorThread<()>>,
-    _guard: LivenessGuard,
+    _watchdog: ShardWatchdog,
 }
 
 impl TestServer {
@@ -102,7 +102,7 @@ impl TestServer {
             ConnectionLimits { moves_enabled: true, ..ConnectionLimits::from(&Config::default()) };
         change_limits(&mut limits);
         let listeners = bind(&HostPort { host: "127.0.0.1".into(), port: 0 }, shards).expect("a free port");
-        let pulses: Vec<Arc<Pulse>> = (0..shards).map(|_| Arc::default()).collect();
+        let signals: Vec<Arc<ProgressSignal>> = (0..shards).map(|_| Arc::default()).collect();
         let mut server = TestServer {
             address: listeners.address,
             budget: Budget::new(budget_bytes),
@@ -112,13 +112,13 @@ impl TestServer {
             moves: Arc::default(),
             stops: Vec::new(),
             executors: Vec::new(),
-            _guard: LivenessGuard::start(pulses.clone()).expect("a thread"),
+            _watchdog: ShardWatchdog::start(signals.clone()).expect("a thread"),
         };
         let (ready_tx, ready_rx) = std::sync::mpsc::channel();
         let (listen_tx, listen_rx) = watch::channel(false);
-        for (seed, socket) in mesh(&pulses).into_iter().zip(listeners.into_parts().0) {
-            let pulse = pulses[seed.id().0].clone();
-            let budget = if seed.id().0 == 0 { server.budget.clone() } else { Budget::new(budget_bytes) };
+        for (builder, socket) in mesh(&signals).into_iter().zip(listeners.into_parts().0) {
+            let signal = signals[builder.id().0].clone();
+            let budget = if builder.id().0 == 0 { server.budget.clone() } else { Budget::new(budget_bytes) };
             server.budgets.push(budget.clone());
             let (stop, stopped) = oneshot::channel();
             server.stops.push(stop);
@@ -126,11 +126,11 @@ impl TestServer {
             let (zero_copy_sends, moves) = (server.zero_copy_sends.clone(), server.moves.clone());
             let (ready_tx, mut listen_rx) = (ready_tx.clone(), listen_rx.clone());
             let executor = spawn_executor(Default::default(), move || async move {
-                broker_runtime::spawn(pulse.clone().run());
-                // As in the broker, the liveness guard wakes the shard if it misses a wakeup for its work or
-                // for the shutdown.
-                let _running = pulse.begin_work();
-                let mesh = seed.build();
+                broker_runtime::spawn(signal.clone().run());
+                // As in the broker, the watchdog wakes the shard if it misses a wakeup for its work or for
+                // the shutdown.
+                let _running = signal.begin_work();
+                let mesh = builder.build();
                 let shard = Rc::new(TestShard { mesh, net: OnceCell::new(), held: RefCell::default() });
                 shard.mesh.attach(&shard);
                 broker_runtime::spawn(shard.mesh.run());
@@ -138,17 +138,17 @@ impl TestServer {
                     shard.mesh.id(),
                     limits,
                     budget,
-                    pulse.clone(),
+                    signal.clone(),
                     broker_connections,
                     services(&shard, moves),
                 );
                 assert!(shard.net.set(net.clone()).is_ok());
-                ready_tx.send(()).expect("the test waits");
+                ready_tx.send(()).expect("the receiver is alive");
                 listen_rx.wait_for(|now| *now).await.expect("the test is running");
                 let acceptor = listen(net.clone(), socket, 1024, ListenerId::default()).expect("listening");
                 broker_runtime::spawn(net.clone().sweep());
                 broker_runtime::spawn(publish_zero_copy_sends(net.clone(), zero_copy_sends));
-                ready_tx.send(()).expect("the test waits");
+                ready_tx.send(()).expect("the receiver is alive");
                 let _ = stopped.await;
                 acceptor.stop();
                 net.drain(Duration::from_millis(200)).await;
@@ -246,7 +246,7 @@ fn handle(
         }
         ECHO_AND_CLOSE => ready(match echo(frame) {
             DispatchOutcome::Respond(segments) => {
-                DispatchOutcome::RespondAndClose(segments, "asked to".into())
+                DispatchOutcome::RespondAndClose(segments, "requested".into())
             }
             other => other,
         }),
@@ -267,7 +267,7 @@ fn handle(
             }
             .boxed_local()
         }
-        _ => ready(DispatchOutcome::Close("asked to".into())),
+        _ => ready(DispatchOutcome::Close("requested".into())),
     }
 }
 
@@ -489,10 +489,10 @@ fn an_idle_connection_is_closed_unless_it_awaits_a_response() {
     let server = TestServer::start(64 << 20, |limits| limits.idle_timeout = Duration::from_secs(2));
     let mut idle = server.connect();
     let mut waiting = server.connect();
-    waiting.write_all(&request(HELD, b"patience")).expect("sent");
+    waiting.write_all(&request(HELD, b"deferred")).expect("sent");
     assert!(is_closed_by_server(&mut idle));
     waiting.write_all(&request(RELEASE, b"")).expect("sent");
-    assert_eq!(read_response(&mut waiting).1, b"patience");
+    assert_eq!(read_response(&mut waiting).1, b"deferred");
     server.stop();
 }
 

@@ -1,4 +1,4 @@
-//! What the record path needs from the control plane, which is in the crate above.
+//! The record path's interface to the control plane, which `broker_server` implements.
 
 use std::rc::Rc;
 
@@ -34,7 +34,7 @@ pub enum InternalRequestError {
 
 /// Requests to the controller, and commands of ZooKeeper clients.
 pub trait ControlPlane {
-    /// Asks the active controller to change an ISR.
+    /// Proposes an ISR change to the active controller.
     fn propose_isr(&self, shard: &Rc<Shard>, id: TopicIdPartition, proposal: AlterPartition);
 
     /// An unused producer id.
@@ -62,5 +62,5 @@ pub trait ControlPlane {
     fn run_znode_command(&self, shard: Rc<Shard>, connection: ConnectionId, command: AdminRequest);
 
     /// The data for the responses to ZooKeeper's four-letter commands.
-    fn znode_server_info(&self, shard: &Shard, addressee: TargetServer) -> ServerInfo;
+    fn znode_server_info(&self, shard: &Shard, target: TargetServer) -> ServerInfo;
 }

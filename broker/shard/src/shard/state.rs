@@ -19,7 +19,7 @@ use broker_engine::znodes::Znodes;
 use broker_runtime::budget::Budget;
 use broker_runtime::mesh::{HasMesh, Mesh};
 use broker_runtime::placement::ShardId;
-use broker_runtime::{Background, Pulse, clock};
+use broker_runtime::{Background, ProgressSignal, clock};
 use broker_transport::cluster::Cluster;
 use coord::client_metrics::Subscriptions;
 use coord::metadata::MetadataImage;
@@ -50,7 +50,7 @@ pub struct Shard {
     pub client_metrics: Arc<Collector>,
     /// The interface to the HTTP layer; shared by all shards.
     pub http: Arc<super::http::HttpLink>,
-    /// The registry's writers, and schema validation.
+    /// The schema log's writer, and the state of schema validation.
     pub schemas: super::http::ShardSchemas,
     /// The metrics that clients are requested to push.
     pub metrics_subscriptions: RefCell<Subscriptions>,
@@ -59,8 +59,8 @@ pub struct Shard {
     /// Memory for requests in flight.
     pub budget: Budget,
     pub metrics: ShardMetrics,
-    /// The progress signal that the liveness guard monitors.
-    pub pulse: Arc<Pulse>,
+    /// Monitored by the shard watchdog.
+    pub progress_signal: Arc<ProgressSignal>,
     /// Idle-priority threads, shared by all shards.
     pub background: Background,
     /// Links to the cluster's other nodes.

@@ -59,7 +59,7 @@ pub enum Validator {
     /// An integer in this inclusive range.
     Between(i64, i64),
     /// A floating-point number in this inclusive range.
-    Fraction(f64, f64),
+    FloatBetween(f64, f64),
     /// One of these strings.
     OneOf(&'static [&'static str]),
     /// A possibly empty list of these strings.
@@ -77,7 +77,7 @@ impl Validator {
             Validator::Any => "any".to_owned(),
             Validator::AtLeast(low) => format!("at least {low}"),
             Validator::Between(low, high) => format!("{low} to {high}"),
-            Validator::Fraction(low, high) => format!("{low} to {high}"),
+            Validator::FloatBetween(low, high) => format!("{low} to {high}"),
             Validator::OneOf(allowed) => allowed.join(", "),
             Validator::ListOf(allowed) => format!("list of: {}", allowed.join(", ")),
             Validator::Level(low, high) => format!("-1, or {low} to {high}"),
@@ -216,7 +216,7 @@ impl ConfigDefinition {
                 Err(_) => Err(self.not_a_number(value)),
             },
             ConfigType::Double => match trimmed.parse::<f64>() {
-                Ok(number) => self.check_fraction(value, number),
+                Ok(number) => self.check_float(value, number),
                 Err(_) => Err(self.not_a_number(value)),
             },
             ConfigType::String => match self.validator {
@@ -273,13 +273,13 @@ impl ConfigDefinition {
         }
     }
 
-    fn check_fraction<'v>(&self, value: &'v str, number: f64) -> Result<(), InvalidValue<'v>> {
+    fn check_float<'v>(&self, value: &'v str, number: f64) -> Result<(), InvalidValue<'v>> {
         match self.validator {
             _ if number.is_nan() => Err(self.not_a_number(value)),
-            Validator::Fraction(low, _) if number < low => {
+            Validator::FloatBetween(low, _) if number < low => {
                 Err((value, ValueProblem::FractionBelowMinimum(low)))
             }
-            Validator::Fraction(_, high) if number > high => {
+            Validator::FloatBetween(_, high) if number > high => {
                 Err((value, ValueProblem::FractionAboveMaximum(high)))
             }
             _ => Ok(()),

@@ -9,12 +9,12 @@ use storage::clock::MonotonicMs;
 use super::layout::{Layout, LayoutError};
 use super::records::owned;
 use super::topology::{Subtopology, Topology};
-use super::transient::Transient;
+use super::transient::TransientState;
 use crate::api::Now;
 use crate::coordinator::GroupCoordinator;
 
-/// An attempt whose result is never reported, for example because its client disconnected, ends after this
-/// time.
+/// The timeout of a creation attempt whose result is never reported, for example because the client
+/// disconnected.
 const ATTEMPT_TIMEOUT_MS: i64 = 30_000;
 const RETRY_BACKOFF_MS: i64 = 1_000;
 /// The partition limit of one attempt, because the controller limits the size of a request. The first topic
@@ -24,7 +24,7 @@ const MAX_ERROR_BYTES: usize = 1_024;
 
 /// Starts an attempt if one is due, and returns the topics to create.
 pub(super) fn begin_creation(
-    transient: &mut Transient,
+    transient: &mut TransientState,
     topology: &Topology,
     layout: &Layout,
     now: MonotonicMs,

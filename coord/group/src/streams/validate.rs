@@ -1,4 +1,4 @@
-//! The checks and size limits of a heartbeat that need no group. They run before anything is copied from it.
+//! Stateless validation and size limits of a heartbeat, applied before any request data is copied.
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;
@@ -16,7 +16,7 @@ use crate::consumer::member::{JOIN_GROUP_MEMBER_EPOCH, LEAVE_GROUP_STATIC_MEMBER
 /// The longest id, host name or client tag.
 const MAX_NAME_BYTES: usize = 1_024;
 const MAX_CLIENT_TAGS: usize = 32;
-/// The topology is one record, and shares its batch with the first assignment.
+/// The maximum size of a topology, which is stored as one record in the same batch as the first assignment.
 const MAX_TOPOLOGY_BYTES: usize = 512 << 10;
 /// The overhead of each list element that counts towards [`MAX_TOPOLOGY_BYTES`], in addition to its text.
 const ELEMENT_BYTES: usize = 16;
@@ -29,7 +29,7 @@ pub(super) fn invalid_topology(message: impl Into<String>) -> GroupError {
 ///
 /// # Errors
 /// The topology is too large, or a name is invalid or reserved.
-pub fn topics_of<'a>(topology: &'a Topology<'_>) -> Result<BTreeSet<&'a str>, GroupError> {
+pub fn topology_topics<'a>(topology: &'a Topology<'_>) -> Result<BTreeSet<&'a str>, GroupError> {
     let bytes: usize = topology.subtopologies.iter().map(size_of_subtopology).sum();
     if bytes > MAX_TOPOLOGY_BYTES {
         return Err(invalid_topology(format!(
@@ -161,7 +161,7 @@ fn check_task_lists(request: &StreamsGroupHeartbeatRequest<'_>) -> Result<(), Gr
 }
 
 fn check_topology(topology: &Topology<'_>) -> Result<(), GroupError> {
-    topics_of(topology)?;
+    topology_topics(topology)?;
     if topology.epoch < 0 {
         let message = format!("The topology epoch must not be negative, got {}.", topology.epoch);
         return Err(GroupError::new(ErrorCode::STREAMS_INVALID_TOPOLOGY_EPOCH, message));

@@ -45,7 +45,8 @@ impl DirectoryChooser {
     }
 }
 
-/// Gives a directory to each replica that `records` add to an existing partition. Applies to every decision.
+/// Assigns a directory to each replica that `records` add to an existing partition. Applied to every
+/// decision.
 pub fn place_added_replicas(image: &MetadataImage, records: &mut [MetadataRecord]) {
     let mut chooser = DirectoryChooser::default();
     for record in records {
@@ -75,10 +76,11 @@ pub fn place_added_replicas(image: &MetadataImage, records: &mut [MetadataRecord
 pub fn reconcile_directories(view: ClusterView<'_>, broker: BrokerId) -> Decision<()> {
     let Some(registration) = view.image.broker(broker) else { return Decision::unchanged(()) };
     let (dirs, chooser) = (&registration.log_dirs, RefCell::new(DirectoryChooser::default()));
-    let records = view.partition_changes(None, |state, rules, _| {
+    let records = view.partition_changes(None, |state, context, _| {
         let directory = state.directory_of(broker);
         if dirs.is_lost(directory) {
-            let mut next = state.after_data_loss(broker, rules).unwrap_or_else(|| state.reevaluated(rules));
+            let mut next =
+                state.after_data_loss(broker, context).unwrap_or_else(|| state.reevaluated(context));
             // An unclean election would prefer this replica as last known eligible. It is empty, so any other
             // replica is better.
             if next.last_known_eligible_leader_replicas.contains(&broker) {
@@ -95,19 +97,18 @@ pub fn reconcile_directories(view: ClusterView<'_>, broker: BrokerId) -> Decisio
             next.set_directory(ReplicaDirectory { broker, directory, is_suspended: false });
             Some(next)
         } else if state.is_suspended(broker) {
-            Some(state.with_directory(ReplicaDirectory { broker, directory, is_suspended: false }, rules))
+            Some(state.with_directory(ReplicaDirectory { broker, directory, is_suspended: false }, context))
         } else {
-            dirs.position(directory).is_none().then(|| state.without_broker(broker, rules)).flatten()
+            dirs.position(directory).is_none().then(|| state.without_broker(broker, context)).flatten()
         }
     });
     Decision { records, reply: () }
 }
 
-/// One of the two steps of a move (SetReplicaDirectory): suspends a replica where it is, or resumes it in a
-/// directory that has all its data.
+/// Performs one of the two steps of a move (SetReplicaDirectory): suspends a replica in its current
+/// directory, or resumes it in a directory that has all its data.
 ///
-/// It is a compare-and-set on `partition_epoch`, so a delayed request cannot switch to a copy that is
-/// outdated by now.
+/// The step is a compare-and-set on `partition_epoch`, so a delayed request cannot switch to a stale copy.
 pub fn set_replica_directory(
     view: ClusterView<'_>,
     broker_epoch: i64,
@@ -131,5 +132,8 @@ pub fn set_replica_directory(
     {
         return Err(CoordError::InvalidRequest("The replica cannot move to this directory.".to_owned()));
     }
-    Ok(partition_change(id, view.with_rules(topic, None, |rules, _| state.with_directory(replica, rules))))
+    Ok(partition_change(
+        id,
+        view.with_context(topic, None, |context, _| state.with_directory(replica, context)),
+    ))
 }

@@ -6,18 +6,19 @@ use coord_base::config::ConfigResourceType;
 use coord_base::error::CoordError;
 use coord_base::names::{GROUP_METADATA_TOPIC, REMOTE_LOGS_TOPIC, TRANSACTION_STATE_TOPIC};
 use coord_base::types::BrokerId;
-use storage::remote::PointId;
+use storage::remote::RestorePointId;
 
 use super::partitions::{new_partitions, with_eligible_leaders};
 use super::security::{AlterCredential, alter_credentials};
 use super::{DecideContext, Decision};
 use crate::slots::SlotAssigner;
-use crate::{Backup, MetadataImage, MetadataRecord, PartitionImage, Restoring, TopicImage, placement};
+use crate::{ActiveRestore, Backup, MetadataImage, MetadataRecord, PartitionImage, TopicImage, placement};
 
 /// The amount by which a restore or a quorum recovery raises leader and partition epochs, to exceed all lost
 /// ones.
 pub const EPOCH_JUMP: i32 = 1 << 16;
-/// The same for producer ids and metadata offsets, from which broker epochs are taken.
+/// The amount by which a restore or a quorum recovery raises producer ids and metadata offsets, from which
+/// broker epochs are taken.
 pub const ID_JUMP: i64 = 1 << 32;
 
 /// Topics that clients create while they wait for the restore, which replaces them. The caller checks that
@@ -33,7 +34,7 @@ pub(super) fn check_not_restoring(image: &MetadataImage) -> Result<(), CoordErro
 pub fn check_restorable(image: &MetadataImage) -> Result<(), CoordError> {
     check_not_restoring(image)?;
     let blocks_restore = |name: &str| !REPLACED_TOPICS.contains(&name) && name != REMOTE_LOGS_TOPIC;
-    let problem = if let Some(topic) = image.topics().find(|topic| blocks_restore(&topic.name)) {
+    let message = if let Some(topic) = image.topics().find(|topic| blocks_restore(&topic.name)) {
         match image.backup().filter(|backup| backup.owner >> 32 > 0) {
             Some(backup) => format!(
                 "This cluster is already restored from backup {:016x}. Another restore needs an empty cluster.",
@@ -50,18 +51,18 @@ pub fn check_restorable(image: &MetadataImage) -> Result<(), CoordError> {
     } else {
         return Ok(());
     };
-    Err(CoordError::InvalidRequest(problem))
+    Err(CoordError::InvalidRequest(message))
 }
 
-/// Begins to restore `point` of the backup with this id, which `owner` has claimed.
+/// Begins to restore `point` from backup `id`, which `owner` has claimed.
 ///
 /// The cluster's users are deleted: they come from `bootstrap_users_file`, which may have users and passwords
-/// that the saved cluster had revoked. Only `requester` stays, so that the restore cannot lock out its
+/// that the source cluster had revoked. Only `requester` is kept, so that the restore cannot lock out its
 /// operator.
 pub fn begin_restore(
     image: &MetadataImage,
     (id, owner): (u64, u64),
-    point: PointId,
+    point: RestorePointId,
     next_producer_id: i64,
     requester: Option<&str>,
     context: &mut DecideContext<'_>,
@@ -74,7 +75,7 @@ pub fn begin_restore(
             id,
             owner,
             lease_epoch: 0,
-            restoring: Some(Restoring { point, session_secret }),
+            restoring: Some(ActiveRestore { point, session_secret }),
         }),
         MetadataRecord::ProducerIds { broker_id: BrokerId(0), broker_epoch: 0, next_producer_id },
     ];
@@ -95,8 +96,8 @@ pub fn begin_restore(
     Ok(Decision { records, reply: () })
 }
 
-/// Restores some records of a snapshot; safe to repeat. The cluster keeps its nodes, their own configs, its
-/// features and the passwords that [`begin_restore`] has left.
+/// Restores a batch of records from a restore point's metadata snapshot. Idempotent. The cluster keeps its
+/// nodes, per-broker configs and features, and the credentials that [`begin_restore`] did not delete.
 pub fn restore_metadata(
     image: &MetadataImage,
     saved: Vec<MetadataRecord>,
@@ -139,7 +140,8 @@ pub fn restore_metadata(
     Ok(Decision { records, reply: () })
 }
 
-/// The record that creates `topic` on this cluster's brokers, with as many of its replicas as they can hold.
+/// Returns the record that creates `topic` in this cluster, with the replication factor capped at the number
+/// of brokers.
 pub(super) fn place_topic(
     image: &MetadataImage,
     topic: &TopicImage,

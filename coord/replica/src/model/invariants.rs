@@ -106,11 +106,11 @@ impl Oracle {
     /// watermark.
     pub(super) fn check_settled(&self, controller: &Controller, nodes: &[Node]) -> Result<(), Violation> {
         if controller.partition.in_sync_replicas.len() != nodes.len() {
-            return Err(Violation(format!("not all are in sync in the end: {:?}", controller.partition)));
+            return Err(Violation(format!("the final ISR is incomplete: {:?}", controller.partition)));
         }
         for node in nodes {
             let replica =
-                node.replica.as_ref().ok_or_else(|| Violation("a node is down in the end".into()))?;
+                node.replica.as_ref().ok_or_else(|| Violation("a node is down after recovery".into()))?;
             let ends = (replica.log().end(), replica.log().durable_end(), replica.high_watermark());
             let end = self.committed_end();
             if ends != (end, end, end) {

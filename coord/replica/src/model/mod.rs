@@ -25,10 +25,10 @@ use schedule::run;
 use storage::planted::{Planted, PlantedBug};
 
 /// Reruns a failing seed with tracing, and panics with the end of the trace.
-fn fail(seed: u64, planted: Planted, problem: &str) -> ! {
+fn fail(seed: u64, planted: Planted, violation: &str) -> ! {
     let (_, trace) = run(seed, planted, true);
     let tail = trace.len().saturating_sub(120);
-    panic!("seed {seed}: {problem}\n{}", trace[tail..].join("\n"));
+    panic!("seed {seed}: {violation}\n{}", trace[tail..].join("\n"));
 }
 
 #[test]
@@ -58,7 +58,7 @@ fn the_same_seed_gives_the_same_run() {
     }
 }
 
-/// Bugs that need consumers or the shell, which only the simulator has.
+/// Bugs that need consumers or the engine, which only the simulator has.
 const SIMULATOR_ONLY_BUGS: [PlantedBug; 4] = [
     PlantedBug::QuietEpochUnknown,
     PlantedBug::AnsweredBeforeCommit,

@@ -36,7 +36,7 @@ use crate::types::Offset;
 
 /// The maximum size of a read without read-ahead, unless a single batch is larger.
 const RANDOM_READ_BYTES_MAX: usize = 2 << 20;
-/// The minimum size of such a read. Smaller reads cost the same.
+/// The minimum size of a read without read-ahead. Smaller reads cost the same.
 const RANDOM_READ_BYTES_MIN: usize = 64 << 10;
 /// The read size for finding a batch header from the preceding index entry.
 const HEADER_SEARCH_BYTES: u64 = 8 << 10;
@@ -69,7 +69,7 @@ struct BatchSelection {
     /// Whether the next batch exceeds the read's size or offset limit.
     is_full: bool,
     /// The validation error of the batch at `end`, if any.
-    problem: Option<&'static str>,
+    error: Option<&'static str>,
 }
 
 /// Verifies the batches of one read, in order.
@@ -92,7 +92,7 @@ fn select_batches<D: Disk>(
 ) -> BatchSelection {
     let state = verifier.log.state.borrow();
     let mut selection =
-        BatchSelection { start, end: start, next_offset: params.from, is_full: false, problem: None };
+        BatchSelection { start, end: start, next_offset: params.from, is_full: false, error: None };
     while selection.end < bytes.len()
         && let Ok(batch) = BatchView::parse(&bytes[selection.end..])
     {
@@ -106,13 +106,13 @@ fn select_batches<D: Disk>(
         // it.
         if !selection.is_full || bytes_before == 0 && fits {
             let following = &bytes[selection.end + batch.size()..];
-            selection.problem =
+            selection.error =
                 state.check_header(&batch, verifier.previous_end, &verifier.offsets, following).err();
             if selection.end + batch.size() > *verified {
-                selection.problem = selection.problem.or_else(|| state.check_checksum(&batch).err());
+                selection.error = selection.error.or_else(|| state.check_checksum(&batch).err());
             }
         }
-        if selection.is_full || selection.problem.is_some() {
+        if selection.is_full || selection.error.is_some() {
             break;
         }
         selection.end += batch.size();
@@ -203,10 +203,10 @@ impl<D: Disk> LogInner<D> {
                 outcome.next_offset = selection.next_offset;
                 shared.read_ahead.borrow_mut().record_read(read.key, buffer.start, position, read.now_ms);
             }
-            if let Some(problem) = selection.problem.filter(|_| outcome.slices.is_empty()) {
-                return Err(read.corruption_error(position, problem));
+            if let Some(reason) = selection.error.filter(|_| outcome.slices.is_empty()) {
+                return Err(read.corruption_error(position, reason));
             }
-            if selection.is_full || selection.problem.is_some() || position >= segment.size {
+            if selection.is_full || selection.error.is_some() || position >= segment.size {
                 break;
             }
             if outcome.slices.is_empty() {
@@ -230,9 +230,9 @@ impl<D: Disk> LogInner<D> {
 }
 
 impl<D: Disk> PartitionLog<D> {
-    /// The size of the batch at `from`, if it is a large one that exceeds `max_bytes` and is only in a
-    /// segment. Otherwise 0, also after an error, which the read will report. A reader that takes at least
-    /// one batch reserves this much memory first.
+    /// Returns the size of the batch at `from` if that batch is large, exceeds `max_bytes`, and must be read
+    /// from a segment. Returns 0 otherwise, and on an error, which the subsequent read reports. A caller that
+    /// reads with `at_least_one` reserves this much memory first.
     pub async fn oversized_batch_bytes(&self, from: Offset, max_bytes: usize) -> usize {
         let (log, from) = (&*self.inner, self.skip_remote_gap(from));
         if self.is_in_memory(from) || self.is_remote(from) {
@@ -284,9 +284,9 @@ impl<'a, D: Disk> SegmentRead<'a, D> {
         self.log.files_changed_since(self.swaps)
     }
 
-    /// The size of the batch with offset `from`, if it is a large one that exceeds `max_bytes`. Uses
-    /// `known_position` or the index. Reads only the header, because a fetch returns at most one such batch
-    /// across all its partitions.
+    /// Returns the size of the batch that contains `from`, if that batch is large and exceeds `max_bytes`.
+    /// Uses `known_position` or the index. Reads only the header, because a fetch returns at most one
+    /// oversized batch across all its partitions.
     async fn oversized_batch_bytes(
         &self,
         known_position: Option<u64>,

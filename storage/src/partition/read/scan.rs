@@ -9,7 +9,7 @@ use std::ops::ControlFlow;
 const CHUNK_BYTES: usize = 512 * 1024;
 /// The upper bound on a batch's size, which protects against a corrupt length field.
 pub(crate) const MAX_BATCH_BYTES: usize = 1 << 30;
-/// A larger batch is read into memory only after its checksum has confirmed its length.
+/// The largest batch that is read into memory before its checksum has confirmed its length.
 const UNVERIFIED_BYTES_MAX: usize = 32 << 20;
 
 /// Why a scan ended.
@@ -76,8 +76,8 @@ pub(crate) async fn scan_batches<D: Disk>(
     Ok(ScanResult { position, end: ScanEnd::Complete })
 }
 
-/// Whether memory may be allocated for the batch at `position`, whose header gives this `size`. One corrupt
-/// byte there could otherwise cost as much memory as the segment has bytes.
+/// Whether memory may be allocated for the batch at `position`, whose header declares `size` bytes. Without
+/// this check, a corrupt length field could cause an allocation as large as the segment.
 pub(crate) async fn may_allocate<D: Disk>(
     file: &SegmentReader<D>,
     position: u64,
@@ -121,7 +121,7 @@ mod tests {
     use super::*;
     use crate::disk::{OpenMode, SimDisk};
     use crate::partition::directory::write_file;
-    use crate::retained::Retained;
+    use crate::retained::RetainedFiles;
     use crate::store::disk_gates::DiskGates;
     use crate::types::{Offset, PartitionId, TopicIdPartition};
 
@@ -135,7 +135,7 @@ mod tests {
             write_file(&disk, &directory.join("log"), &batch).await.unwrap();
             let file = Rc::new(disk.open(&directory.join("log"), OpenMode::READ).await.unwrap());
             let retained =
-                Retained::load(disk, directory, Rc::new(DiskGates::new(None)), 0, Default::default());
+                RetainedFiles::load(disk, directory, Rc::new(DiskGates::new(None)), 0, Default::default());
             let id = TopicIdPartition::new(uuid::Uuid::nil(), PartitionId(0));
             let file = SegmentReader::new(file, retained.await.unwrap(), id, Offset::ZERO);
             assert!(may_allocate(&file, 0, batch.len()).await.unwrap());

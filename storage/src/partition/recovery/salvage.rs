@@ -86,8 +86,9 @@ impl<D: Disk> LogInner<D> {
         Ok(())
     }
 
-    /// Format version 1 does not record which segments have a transaction index. Those that have lost their
-    /// other indexes may have lost it, too: each gets an empty one, which is rebuilt when it is needed.
+    /// Creates an empty transaction index, which is rebuilt on demand, for each closed segment that has
+    /// neither a transaction index nor an offset index. Format version 1 does not record which segments have
+    /// a transaction index, so it may have been lost with the other indexes.
     pub(super) async fn mark_txn_indexes_for_rebuild(
         &self,
         closed: &mut [SegmentMeta],
@@ -132,7 +133,9 @@ impl<D: Disk> LogInner<D> {
     /// Returns the reason if some do not.
     pub(super) async fn replay_salvaged(&self) -> Result<Option<String>, RecoveryError> {
         for (path, bytes) in self.read_salvaged().await? {
-            if !self.state.borrow().records_integrity && self.contradicts_end(&bytes).await? {
+            if !self.state.borrow().has_integrity_checkpoints
+                && self.conflicts_with_last_batch(&bytes).await?
+            {
                 self.quarantine_salvaged(|name| path.ends_with(name)).await?;
                 continue;
             }
@@ -140,10 +143,10 @@ impl<D: Disk> LogInner<D> {
                 let state = self.state.borrow();
                 (state.log_end, state.leader_epochs.latest(), state.config.cleanup_compact)
             };
-            let (mut contiguous, mut problem) = (Vec::new(), None);
+            let (mut contiguous, mut error) = (Vec::new(), None);
             for batch in iter_batches(&bytes) {
                 let Ok(batch) = batch.and_then(|batch| batch.checked()) else {
-                    problem = Some(format!("{} is corrupt", path.display()));
+                    error = Some(format!("{} is corrupt", path.display()));
                     break;
                 };
                 let (base, batch_epoch) =
@@ -153,7 +156,7 @@ impl<D: Disk> LogInner<D> {
                     continue;
                 }
                 if base > end && (!is_compacted || self.state.borrow().damage.is_incomplete) {
-                    problem = Some(format!(
+                    error = Some(format!(
                         "{} continues at offset {base}, but the log ends at {end}",
                         path.display()
                     ));
@@ -166,8 +169,8 @@ impl<D: Disk> LogInner<D> {
                 self.append_as_segment(&contiguous).await?;
                 tracing::warn!(target: LOGGER, path = %path.display(), log_end_offset = end.0, "restored records that were salvaged from the journal");
             }
-            if problem.is_some() {
-                return Ok(problem);
+            if error.is_some() {
+                return Ok(error);
             }
         }
         Ok(None)
@@ -175,7 +178,7 @@ impl<D: Disk> LogInner<D> {
 
     /// Whether the log's last batch differs from the batch with that offset in `salvaged`, as after an older
     /// release has continued the log.
-    async fn contradicts_end(&self, salvaged: &[u8]) -> Result<bool, StorageError> {
+    async fn conflicts_with_last_batch(&self, salvaged: &[u8]) -> Result<bool, StorageError> {
         let (end, last, may_be_cleaned) = {
             let state = self.state.borrow();
             let last = state.segments.iter().rfind(|segment| segment.size > 0).copied();
@@ -226,7 +229,7 @@ impl<D: Disk> LogInner<D> {
         let fresh = {
             let state = self.state.borrow();
             let mut fresh = LogState::new(state.config.clone(), state.high_watermark_mode);
-            fresh.set_records_integrity(true);
+            fresh.set_has_integrity_checkpoints(true);
             // The journal's entries belong to the discarded log.
             fresh.skip_journal_through(u64::MAX);
             fresh
@@ -243,8 +246,8 @@ impl<D: Disk> LogInner<D> {
         Ok(())
     }
 
-    /// Whether a later leader's batches have replaced some that `checkpoint` describes, and continue beyond
-    /// its end. Replication cannot detect that, because the log ends in the right epoch.
+    /// Whether batches covered by `checkpoint` were replaced by a later leader's batches that extend past the
+    /// checkpoint. Replication cannot detect this, because the log ends in the correct epoch.
     pub(crate) async fn was_truncated_after(
         &self,
         checkpoint: &PartitionCheckpoint,
@@ -270,7 +273,7 @@ impl<D: Disk> LogInner<D> {
         Ok(scanned.await.is_ok_and(|scanned| scanned.end == ScanEnd::Stopped))
     }
 
-    /// Records that acknowledged records may have been lost after the end of the log.
+    /// Records that acknowledged records may be missing from the log's tail.
     pub(crate) fn mark_incomplete(&self, reason: &str) {
         let mut state = self.state.borrow_mut();
         tracing::error!(

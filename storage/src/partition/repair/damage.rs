@@ -31,15 +31,16 @@ pub(super) const WRONG_EPOCH: &str = "the batch has a wrong leader epoch";
 pub(crate) struct Damage {
     /// Offsets whose records this replica has lost. Sorted, disjoint and not adjacent.
     pub missing: Vec<Range<Offset>>,
-    /// The segments below this offset must be replaced with the leader's. Set when a compacted log has taken
-    /// records from another replica, which may have retained or removed different tombstones.
-    pub mixed_below: Offset,
-    /// Acknowledged records may have followed the end of the log.
+    /// The segments below this offset must be replaced with the leader's. Set when a compacted log is stale,
+    /// or was repaired with records from another replica, which may have retained or removed different
+    /// tombstones.
+    pub resync_below: Offset,
+    /// Whether acknowledged records may be missing from the log's tail.
     pub is_incomplete: bool,
 }
 
 impl Damage {
-    /// Adds offsets to the missing ones.
+    /// Adds `range` to the missing offsets.
     pub(crate) fn add(&mut self, range: Range<Offset>) {
         let first = self.missing.partition_point(|existing| existing.end < range.start);
         let last = self.missing.partition_point(|existing| existing.start <= range.end);
@@ -50,7 +51,7 @@ impl Damage {
         self.missing.splice(first..last, (!merged.is_empty()).then_some(merged));
     }
 
-    /// Removes offsets from the missing ones.
+    /// Removes `range` from the missing offsets.
     pub(crate) fn remove(&mut self, range: Range<Offset>) {
         let remainder = |existing: &Range<Offset>| {
             [existing.start..existing.end.min(range.start), existing.start.max(range.end)..existing.end]
@@ -72,8 +73,8 @@ impl Damage {
 
     /// Returns the damage that remains if the log keeps only the offsets in `range`.
     pub(crate) fn restricted_to(&self, range: Range<Offset>) -> Damage {
-        let mixed_below = if range.is_empty() { Offset::ZERO } else { self.mixed_below.min(range.end) };
-        Damage { missing: self.missing_within(range).collect(), mixed_below, ..*self }
+        let resync_below = if range.is_empty() { Offset::ZERO } else { self.resync_below.min(range.end) };
+        Damage { missing: self.missing_within(range).collect(), resync_below, ..*self }
     }
 }
 
@@ -84,29 +85,29 @@ pub struct LogDamage {
     pub missing: Vec<Range<Offset>>,
     /// The offsets of segments with damage whose extent is not known yet.
     pub corrupt: Vec<Range<Offset>>,
-    /// Acknowledged records may have followed the end of the log.
+    /// Whether acknowledged records may be missing from the log's tail.
     pub is_incomplete: bool,
-    /// A compacted log has all records, but has yet to be aligned with its leader's.
-    pub is_mixed: bool,
+    /// Whether segments of a compacted log must be replaced with the leader's.
+    pub needs_resync: bool,
 }
 
 impl LogFields {
     pub(crate) fn is_damaged(&self) -> bool {
-        let Damage { missing, mixed_below, is_incomplete } = &self.damage;
+        let Damage { missing, resync_below, is_incomplete } = &self.damage;
         *is_incomplete
             || !missing.is_empty()
-            || *mixed_below > Offset::ZERO
+            || *resync_below > Offset::ZERO
             || self.needs_checkpoint_for_repair()
     }
 
-    /// Whether a restart might forget a corrupt segment, or that one was repaired.
+    /// Whether a checkpoint is needed to persist a corrupt flag or a completed repair.
     pub(crate) fn needs_checkpoint_for_repair(&self) -> bool {
         self.corrupt_segments > 0 || self.has_unrecorded_repair
     }
 
     /// Whether a log that cannot be opened may be quarantined and replicated again.
     pub(crate) fn can_reset(&self) -> bool {
-        self.records_integrity && self.high_watermark_mode == HighWatermarkMode::Replicated
+        self.has_integrity_checkpoints && self.high_watermark_mode == HighWatermarkMode::Replicated
     }
 
     /// Iterates over the segments and their offset ranges.
@@ -130,8 +131,9 @@ impl LogFields {
         }
     }
 
-    /// The reason to reject client reads and appends, if the log is incomplete.
-    pub(crate) fn incomplete_reason(&self) -> Option<Rc<str>> {
+    /// The reason to reject client reads and appends, if the log is incomplete or is being loaded from tiered
+    /// storage.
+    pub(crate) fn unavailable_reason(&self) -> Option<Rc<str>> {
         if self.is_unverified() {
             return Some("it is being loaded from tiered storage".into());
         }
@@ -224,7 +226,7 @@ impl<D: Disk> PartitionLog<D> {
                 .map(|(_, range)| range)
                 .collect(),
             is_incomplete: state.damage.is_incomplete,
-            is_mixed: state.damage.mixed_below > Offset::ZERO,
+            needs_resync: state.damage.resync_below > Offset::ZERO,
         }
     }
 }

@@ -117,11 +117,11 @@ impl<'a, D: Disk> IntactBatches<'a, D> {
             });
         }
         let chunk = self.read_batches(self.position, throttle).await?;
-        let (mut at, mut problem) = (0, "no record batch is readable here");
+        let (mut at, mut damage_reason) = (0, "no record batch is readable here");
         while let Ok(batch) = BatchView::parse(&chunk[at..]) {
             let previous_end = (!self.follows_damage).then_some(self.next_offset);
             if let Err(reason) = self.check(&batch, previous_end, &chunk[at + batch.size()..]) {
-                problem = reason;
+                damage_reason = reason;
                 break;
             }
             (at, self.next_offset, self.follows_damage) =
@@ -130,7 +130,7 @@ impl<'a, D: Disk> IntactBatches<'a, D> {
         self.position += at as u64;
         self.is_at_damage = at == 0;
         Ok(if at == 0 {
-            ScanItem::Damage(self.position, problem)
+            ScanItem::Damage(self.position, damage_reason)
         } else {
             ScanItem::Batches(chunk.slice(..at))
         })
@@ -188,8 +188,8 @@ impl<'a, D: Disk> IntactBatches<'a, D> {
         Ok(bytes.into())
     }
 
-    /// The position of the first intact batch after the damage at the current one; the segment's size if
-    /// there is none.
+    /// Returns the position of the first intact batch after the damage at `self.position`, or the segment's
+    /// size if there is none.
     async fn find_next_batch(&self) -> Result<u64, StorageError> {
         // Records can contain anything, even batches, so try the damaged batch's length field before
         // searching.
@@ -218,7 +218,7 @@ impl<'a, D: Disk> IntactBatches<'a, D> {
         Ok(self.size)
     }
 
-    /// Whether the batch at `next` continues the offsets of the damaged one with this header. If not, the
+    /// Whether the batch at `next` continues the offsets of the damaged batch that has `header`. If not, the
     /// length field may be corrupt.
     async fn follows_directly(&self, header: &[u8], next: u64) -> Result<bool, StorageError> {
         let damaged = BatchHeader::ref_from_prefix(header).map(|(header, _)| header.last_offset_delta.get());

@@ -34,7 +34,7 @@ impl LogState {
         log.check_invariants();
         if integrity.is_none() {
             log.assumed_gaps_below = end;
-            self.set_records_integrity(self.log.records_integrity);
+            self.set_has_integrity_checkpoints(self.log.has_integrity_checkpoints);
         }
     }
 
@@ -46,8 +46,9 @@ impl LogState {
         active: SegmentMeta,
         file: &SegmentMeta,
     ) {
-        let SegmentMeta { created_ms, modified_ms, is_shared, has_aborted, is_corrupt, .. } = *file;
-        let active = SegmentMeta { created_ms, modified_ms, is_shared, has_aborted, is_corrupt, ..active };
+        let SegmentMeta { created_ms, modified_ms, is_hard_linked, has_aborted, is_corrupt, .. } = *file;
+        let active =
+            SegmentMeta { created_ms, modified_ms, is_hard_linked, has_aborted, is_corrupt, ..active };
         let log = &mut self.log;
         log.segments = closed;
         log.segments.push(active);
@@ -124,8 +125,9 @@ impl LogState {
         (self.log.last_commit, self.log.is_dirty) = (0, false);
     }
 
-    /// Completes recovery, once all recovered data is durable. The journal continues after `last_commit`, and
-    /// reuses higher numbers if a power failure dropped unsynced commits or the number of shards has changed.
+    /// Completes recovery, once all recovered data is durable. The journal continues after `last_commit`.
+    /// Higher commit numbers are reused if a power failure dropped unsynced commits or the number of shards
+    /// has changed.
     pub(crate) fn finish_recovery(&mut self, last_commit: u64) {
         let log = &mut self.log;
         log.durable_end = log.log_end;

@@ -38,7 +38,7 @@ fn the_high_watermark_waits_for_the_local_sync() {
     assert_eq!(state.high_watermark, Offset(0), "nothing is committed yet");
     assert!(state.advance_high_watermark(Offset(30)));
     assert_eq!(state.high_watermark, Offset(10));
-    assert!(!state.advance_high_watermark(Offset(20)), "it never moves back");
+    assert!(!state.advance_high_watermark(Offset(20)), "the high watermark never moves back");
     state.advance_durable_end(Offset(30));
     assert_eq!(state.high_watermark, Offset(30));
 }
@@ -88,6 +88,6 @@ fn a_durable_end_beyond_the_log_end_panics() {
 #[test]
 #[cfg(debug_assertions)]
 #[should_panic(expected = "the log start is within the log")]
-fn after_each_change_the_state_is_checked() {
+fn invariants_are_checked_after_a_transition() {
     log(HighWatermarkMode::Replicated, 2).advance_log_start(Offset(21));
 }

@@ -11,13 +11,13 @@ use crate::partition::segment::SegmentMeta;
 use crate::partition::state::LogState;
 use crate::store::reservations::Purpose;
 
-/// The flusher does not preallocate smaller segments.
+/// The segment size from which the flusher preallocates space.
 const PREALLOCATION_THRESHOLD_BYTES: u64 = 4 << 20;
 const STEP_BYTES_MIN: u64 = 4 << 20;
 const STEP_BYTES_MAX: u64 = 64 << 20;
 
-/// The step in which a segment that must hold `needed` bytes is preallocated: about its size, or that of the
-/// segment before it.
+/// The preallocation step for a segment that must hold `needed` bytes: roughly the larger of `needed` and the
+/// previous segment's size, within the step limits.
 fn reserve_step(segments: &[SegmentMeta], needed: u64) -> u64 {
     let previous = segments.iter().nth_back(1).map_or(0, |segment| segment.size);
     needed.max(previous).clamp(STEP_BYTES_MIN, STEP_BYTES_MAX).next_power_of_two()
@@ -34,7 +34,7 @@ impl LogState {
     /// The preallocated space after the active segment's batches that can be released now.
     pub(crate) fn reserved_bytes(&self) -> u64 {
         let is_busy = self.is_swapping || self.is_truncating || self.is_sealed;
-        let is_intact = |active: &&SegmentMeta| !active.is_corrupt && !active.is_shared;
+        let is_intact = |active: &&SegmentMeta| !active.is_corrupt && !active.is_hard_linked;
         let Some(active) = self.segments.last().filter(is_intact).filter(|_| self.is_online() && !is_busy)
         else {
             return 0;
@@ -101,8 +101,8 @@ impl<D: Disk> LogInner<D> {
         reserve_step(&state.segments, needed).min(self.shared.reservations.step_bytes_max())
     }
 
-    /// Extends the active segment's file to `target` bytes, if the limits allow that. Returns whether it is
-    /// that long now.
+    /// Extends the active segment's file to `target` bytes, if the limits allow. Returns whether the file now
+    /// has that length.
     async fn extend_active_file(
         &self,
         allocate: impl AsyncFn(u64) -> Result<(), StorageError>,
@@ -130,8 +130,7 @@ impl<D: Disk> LogInner<D> {
         Ok(true)
     }
 
-    /// Releases about `bytes_max` of the reservation, or all of it if that is less. Returns the bytes
-    /// released.
+    /// Releases up to about `bytes_max` of the preallocated space. Returns the number of bytes released.
     ///
     /// Only the last step is synced: shutdown then has nothing to trim, and recovery expects no excess data.
     pub(crate) async fn release_reserved(
@@ -148,9 +147,9 @@ impl<D: Disk> LogInner<D> {
             let to = (from - bytes) / BLOCK as u64 * BLOCK as u64;
             // From here on, no large batch is planned into the released space.
             state.on_reservation_released(to);
-            (*state.segments.last().expect("it has a reservation"), from, to)
+            (*state.segments.last().expect("a log with a reservation has an active segment"), from, to)
         };
-        let _counted = self.shared.reservations.keep_counting(from - to);
+        let _reservation = self.shared.reservations.hold_reservation(from - to);
         let trimmed = async {
             let file = self.segment_for_writing(active.base_offset).await?;
             self.trim_to(&file, &active, to).await?;
@@ -171,7 +170,7 @@ mod tests {
     use crate::types::Offset;
 
     #[test]
-    fn the_step_follows_the_size_of_the_active_segment_or_of_the_one_before() {
+    fn the_step_follows_the_size_of_the_active_or_the_previous_segment() {
         let step_mib = |previous: u64, needed: u64| {
             let segments =
                 [SegmentMeta { size: previous, ..SegmentMeta::new(Offset(0)) }, SegmentMeta::new(Offset(9))];

@@ -2,7 +2,7 @@
 //! and its damage.
 //!
 //! ```text
-//! integrity = gaps below i64, mixed below i64, flags u8 (1 incomplete, 2 the active segment is corrupt),
+//! integrity = gaps below i64, resync below i64, flags u8 (1 incomplete, 2 the active segment is corrupt),
 //!             missing u32 × {first offset i64, end offset i64},
 //!             closed segments u32 × {base offset i64, size u64, flags u8, [CRC-32C of the transaction index u32], [largest timestamp i64],
 //!                                    [size after the swap u64]}
@@ -45,7 +45,7 @@ impl Integrity {
     pub(super) fn put(&self, out: &mut Vec<u8>) {
         let flag = |is_set: bool, flag: u8| if is_set { flag } else { 0 };
         out.extend(self.gaps_below.0.to_le_bytes());
-        out.extend(self.damage.mixed_below.0.to_le_bytes());
+        out.extend(self.damage.resync_below.0.to_le_bytes());
         out.push(flag(self.damage.is_incomplete, INCOMPLETE) | flag(self.is_active_corrupt, CORRUPT));
         out.extend((self.damage.missing.len() as u32).to_le_bytes());
         out.extend(
@@ -73,9 +73,9 @@ impl Integrity {
     }
 
     pub(super) fn read(r: &mut &[u8]) -> Result<Self, MalformedRecord> {
-        let (gaps_below, mixed_below, flags) =
+        let (gaps_below, resync_below, flags) =
             (Offset(r.try_get_i64_le()?), Offset(r.try_get_i64_le()?), r.try_get_u8()?);
-        let mut damage = Damage { missing: Vec::new(), mixed_below, is_incomplete: flags & INCOMPLETE != 0 };
+        let mut damage = Damage { missing: Vec::new(), resync_below, is_incomplete: flags & INCOMPLETE != 0 };
         for _ in 0..r.try_get_u32_le()? {
             damage.add(Offset(r.try_get_i64_le()?)..Offset(r.try_get_i64_le()?));
         }

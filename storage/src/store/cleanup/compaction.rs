@@ -1,6 +1,6 @@
 //! Selection of the next log to compact.
 
-use crate::clock::ProvenWallClockMs;
+use crate::clock::ValidatedWallClockMs;
 use crate::disk::Disk;
 use crate::error::StorageError;
 use crate::partition::cleanup::cleaner::{CleanReport, CleanerConfig, CleanerHost, clean, is_log_specific};
@@ -16,7 +16,8 @@ impl<D: Disk> ShardStore<D> {
     ///
     /// Returns early when the store is closed. Dropping the future is like a crash: nothing is lost.
     ///
-    /// A log whose files are damaged or unreadable is marked as uncleanable and skipped from then on.
+    /// A log whose files are damaged or unreadable is marked as uncleanable, and skipped until a repair or
+    /// restart.
     ///
     /// # Errors
     /// The disk is full, or the store has failed. Segments that were already compacted stay so, and the rest
@@ -25,7 +26,7 @@ impl<D: Disk> ShardStore<D> {
         &self,
         host: &H,
         config: &CleanerConfig,
-        now_ms: ProvenWallClockMs,
+        now_ms: ValidatedWallClockMs,
     ) -> Result<Option<CleanReport>, StorageError> {
         self.shared.cleaner_checked_ms.set(self.shared.now_ms.get());
         // An interrupted migration restarts from checkpoints that list the current segments, so these must

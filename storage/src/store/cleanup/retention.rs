@@ -1,6 +1,6 @@
 //! Retention: deletion of the oldest segments by time and size.
 
-use crate::clock::ProvenWallClockMs;
+use crate::clock::ValidatedWallClockMs;
 use crate::disk::Disk;
 use crate::error::StorageError;
 use crate::partition::cleanup::retention::{RetentionDecision, RetentionReason};
@@ -33,7 +33,7 @@ impl<D: Disk> ShardStore<D> {
     /// A disk error. Earlier deletions remain in effect.
     pub async fn enforce_retention(
         &self,
-        now_ms: ProvenWallClockMs,
+        now_ms: ValidatedWallClockMs,
     ) -> Result<RetentionReport, StorageError> {
         let mut report = RetentionReport::default();
         // An interrupted migration restarts from checkpoints that list the current segments, so these must
@@ -109,7 +109,7 @@ impl<D: Disk> ShardStore<D> {
             self.shared.retained.discard(log.id, SegmentPosition::segment(segment.base_offset));
             let recycled = async {
                 if log.wants_spare(&segment) {
-                    self.exclude_first_release().await?;
+                    self.write_downgrade_guard().await?;
                     log.keep_as_spare(&segment).await?;
                 }
                 Ok::<(), StorageError>(())
@@ -142,7 +142,7 @@ impl<D: Disk> ShardStore<D> {
             if log.retention_decision(now_ms) != RetentionDecision::DeleteFirst(reason) {
                 return Ok(false);
             }
-            // Their writer may also have closed the segment meanwhile.
+            // The large-batch writer may also have rolled the segment during the wait for the lock.
             if log.state.borrow().segments.len() == 1 {
                 log.roll().await?;
             }
@@ -168,7 +168,7 @@ impl<D: Disk> ShardStore<D> {
             let mut state = log.state.borrow_mut();
             assert!(
                 state.segments[1].base_offset <= state.log_start,
-                "{}: the segment is in the log",
+                "{}: the segment still has records above the log start offset",
                 log.id
             );
             state.remove_first_segment()

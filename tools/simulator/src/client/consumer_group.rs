@@ -130,7 +130,7 @@ impl ConsumerGroupMember {
             group: GROUP.to_owned(),
             member_id: self.member_id(),
             member_epoch,
-            // A report would release the partitions that the member is about to adopt.
+            // Reporting the owned partitions now would release those that the member is about to adopt.
             owned: self.assignment.is_none().then(|| self.ownership.owned().iter().copied().collect()),
             is_full: self.needs_full_heartbeat,
         };
@@ -168,14 +168,9 @@ impl ConsumerGroupMember {
         self.needs_full_heartbeat = true;
     }
 
-    pub(super) fn on_response(
-        &mut self,
-        correlation_id: u64,
-        on_response: &Response,
-        env: &mut ClientEnv<'_>,
-    ) {
-        let Some(sent) = self.base.complete(correlation_id, on_response) else { return };
-        match (sent.kind, on_response) {
+    pub(super) fn on_response(&mut self, correlation_id: u64, reply: &Response, env: &mut ClientEnv<'_>) {
+        let Some(sent) = self.base.complete(correlation_id, reply) else { return };
+        match (sent.kind, reply) {
             (RequestKind::Heartbeat, Response::GroupHeartbeat(result, epoch)) if *epoch >= sent.epoch => {
                 match result {
                     Ok((member_epoch, assignment)) => {
@@ -212,7 +207,7 @@ impl ConsumerGroupMember {
         env: &mut ClientEnv<'_>,
     ) {
         if member_epoch < self.member_epoch {
-            let text = format!("the epoch of {} goes back to {member_epoch}", self.member_id());
+            let text = format!("the epoch of {} decreases to {member_epoch}", self.member_id());
             env.oracle.fail(None, text);
         }
         self.member_epoch = member_epoch;

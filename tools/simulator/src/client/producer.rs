@@ -10,7 +10,7 @@ use storage::{Offset, TopicIdPartition};
 use super::{ClientBase, ClientEnv};
 use crate::message::{Request, Response};
 
-/// Kafka's limit for idempotent producers.
+/// The maximum number of in-flight batches, which is Kafka's limit for idempotent producers.
 const IN_FLIGHT_MAX: usize = 5;
 
 /// The sequence number that an idempotent producer starts with: for odd ids it is just below the wrap to 0.
@@ -26,7 +26,7 @@ pub(crate) fn sequence_after(sequence: i32, count: i32) -> i32 {
 #[derive(Debug)]
 struct Batch {
     /// The number of batches that were created after this one.
-    successors: usize,
+    later_batches: usize,
     base_sequence: i32,
     bytes: Bytes,
     invoked_us: u64,
@@ -83,11 +83,11 @@ impl Producer {
         }
         let is_idle = env.is_ending || self.idle_from_us.is_some_and(|from_us| env.now_us >= from_us);
         env.oracle.idle_producers.extend((is_idle && self.batches.is_empty()).then_some(self.producer_id));
-        // A real client gets its responses in order. Here a lost one is overtaken, and the leader must still
-        // remember its batch.
-        let has_capacity = self.batches.front().is_none_or(|oldest| oldest.successors + 1 < IN_FLIGHT_MAX);
+        // A real client receives responses in order. Here later responses can overtake a lost one, so limit
+        // the batches after the oldest: the leader must still be able to deduplicate its retry.
+        let has_capacity = self.batches.front().is_none_or(|oldest| oldest.later_batches + 1 < IN_FLIGHT_MAX);
         if !is_idle && self.partition.is_some() && has_capacity {
-            self.batches.iter_mut().for_each(|batch| batch.successors += 1);
+            self.batches.iter_mut().for_each(|batch| batch.later_batches += 1);
             let batch = self.make_batch(env);
             self.batches.push_back(batch);
         }
@@ -111,8 +111,8 @@ impl Producer {
             let is_tombstone = key.is_some() && env.random.one_in(4);
             builder.append(env.now_us as i64 / 1_000, key.as_deref(), (!is_tombstone).then_some(&value), &[]);
         }
-        let bytes = builder.build().expect("no codec is involved");
-        Batch { successors: 0, base_sequence, bytes, invoked_us: env.now_us, correlation_id: None }
+        let bytes = builder.build().expect("an uncompressed batch always builds");
+        Batch { later_batches: 0, base_sequence, bytes, invoked_us: env.now_us, correlation_id: None }
     }
 
     /// Schedules a retry of all unacknowledged batches, in order, after a backoff and with fresh metadata.
@@ -144,20 +144,15 @@ impl Producer {
         }
     }
 
-    pub(super) fn on_response(
-        &mut self,
-        correlation_id: u64,
-        on_response: &Response,
-        env: &mut ClientEnv<'_>,
-    ) {
-        if self.base.complete(correlation_id, on_response).is_none() {
+    pub(super) fn on_response(&mut self, correlation_id: u64, response: &Response, env: &mut ClientEnv<'_>) {
+        if self.base.complete(correlation_id, response).is_none() {
             return self.send(env);
         }
         let Some(index) = self.batches.iter().position(|batch| batch.correlation_id == Some(correlation_id))
         else {
             return;
         };
-        let Response::Produced(outcome) = on_response else { return };
+        let Response::Produced(outcome) = response else { return };
         match outcome {
             Ok(base_offset) => self.on_acknowledged(index, *base_offset, env),
             Err(code) if index == 0 && *code == ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER => {

@@ -13,7 +13,7 @@ use crate::oracle::Oracle;
 use crate::queues::{self, GROUP, LOCK_MS};
 
 const HEARTBEAT_INTERVAL_US: u64 = 400_000;
-/// This member renews its locks for a second or two before it finishes records.
+/// The index of the member that renews its locks for a second or two before it acknowledges records.
 const SLOW_MEMBER: usize = 3;
 
 #[derive(Debug, Default)]
@@ -98,8 +98,8 @@ impl ShareConsumer {
             _ => AckType::Accept,
         };
         let acks: BTreeMap<_, _> = held.iter().map(|offset| (*offset, kind())).collect();
-        let repeats = env.random.one_in(20);
-        held.retain(|offset| repeats || acks[offset] == AckType::Renew);
+        let sends_duplicate = env.random.one_in(20);
+        held.retain(|offset| sends_duplicate || acks[offset] == AckType::Renew);
         queues::Request::Acknowledge(id, acks)
     }
 

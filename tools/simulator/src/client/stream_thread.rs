@@ -23,7 +23,7 @@ use crate::streams::{GROUP, PROCESSES, TOPICS, Task, Tasks};
 
 /// The group's partition of `__consumer_offsets`.
 const COORDINATOR_PARTITION: usize = 0;
-/// Longer than a session, so that a member that sends heartbeats always revokes in time.
+/// The rebalance timeout. It exceeds the session timeout, so that a live member always revokes in time.
 const REBALANCE_TIMEOUT_MS: i32 = 6_000;
 
 #[derive(Debug, Clone, Copy)]
@@ -122,7 +122,7 @@ impl StreamThread {
             partitions: vec![*partition],
             ..Default::default()
         };
-        // A report would release the tasks that it is about to adopt.
+        // Reporting the running tasks now would release those that the member is about to adopt.
         let reported = self.pending.is_none().then_some(&self.running);
         let request = StreamsGroupHeartbeatRequest {
             group_id: GROUP.into(),
@@ -172,20 +172,16 @@ impl StreamThread {
         self.run(Tasks::default(), env);
     }
 
-    /// The next heartbeat reports the running tasks, and its response corrects them.
+    /// Discards the pending assignment. The next heartbeat reports the running tasks, so the coordinator
+    /// resends the assignment if it differs.
     fn on_request_failed(&mut self) {
         self.pending = None;
         self.base.needs_metadata = true;
     }
 
-    pub(super) fn on_response(
-        &mut self,
-        correlation_id: u64,
-        on_response: &Response,
-        env: &mut ClientEnv<'_>,
-    ) {
-        let Some(sent) = self.base.complete(correlation_id, on_response) else { return };
-        match (sent.kind, on_response) {
+    pub(super) fn on_response(&mut self, correlation_id: u64, reply: &Response, env: &mut ClientEnv<'_>) {
+        let Some(sent) = self.base.complete(correlation_id, reply) else { return };
+        match (sent.kind, reply) {
             (RequestKind::Heartbeat, Response::StreamsHeartbeat(response, epoch)) if *epoch >= sent.epoch => {
                 match ErrorCode(response.error_code) {
                     ErrorCode::NONE => self.on_heartbeat_accepted(sent.sent_us, response, env),
@@ -198,7 +194,7 @@ impl StreamThread {
             (RequestKind::Heartbeat, _) => self.on_request_failed(),
             (RequestKind::Offset(operation), _) => {
                 self.base.needs_metadata |=
-                    !self.ownership.on_offset_response(&sent.with_kind(operation), on_response, env)
+                    !self.ownership.on_offset_response(&sent.with_kind(operation), reply, env)
             }
         }
     }

@@ -21,10 +21,10 @@ use workload::LockState;
 
 use super::{ClientBase, ClientEnv};
 use crate::message::{Request, Response, ZnodeTraffic};
-use crate::znodes::Answer;
+use crate::znodes::Exchange;
 
 const IN_FLIGHT_MAX: usize = 3;
-const WELL_FORMED: &str = "frames are written by the same code";
+const WELL_FORMED: &str = "the frame is well-formed";
 
 #[derive(Debug)]
 pub(crate) struct ZooKeeperClient {
@@ -197,14 +197,9 @@ impl ZooKeeperClient {
         }
     }
 
-    pub(super) fn on_response(
-        &mut self,
-        connection_id: u64,
-        on_response: &Response,
-        env: &mut ClientEnv<'_>,
-    ) {
-        let _ = self.base.complete(connection_id, on_response);
-        let Response::Znodes(delivery) = on_response else { return };
+    pub(super) fn on_response(&mut self, connection_id: u64, response: &Response, env: &mut ClientEnv<'_>) {
+        let _ = self.base.complete(connection_id, response);
+        let Response::Znodes(delivery) = response else { return };
         if connection_id != self.connection_count {
             return;
         }
@@ -231,7 +226,8 @@ impl ZooKeeperClient {
         let header = ReplyHeader::read(&mut frame).expect(WELL_FORMED);
         if header.xid == xid::EVENT {
             let event = Event::read(&mut frame).expect(WELL_FORMED);
-            env.trace.note(|| format!("session {} hears at {}: {event:?}", session.id, header.zxid));
+            env.trace
+                .note(|| format!("session {} receives an event at {}: {event:?}", session.id, header.zxid));
             env.oracle.count("events of watches", 1);
             session.lock.on_event(&event);
             return session.watches.on_event(&event, header.zxid, &env.oracle.znodes);
@@ -252,13 +248,13 @@ impl ZooKeeperClient {
         response: &ConnectResponse<'_>,
         env: &mut ClientEnv<'_>,
     ) -> Result<(), String> {
-        env.trace.note(|| format!("session {} goes on as {}", self.session.id, response.session_id));
+        env.trace.note(|| format!("session {} continues as {}", self.session.id, response.session_id));
         if response.session_id != 0 {
             (self.session.id, self.session.password) = (response.session_id, response.password.to_vec());
             return Ok(());
         }
         if env.oracle.znodes.is_alive(self.session.id) {
-            return Err("it is reported as expired, but has not ended".to_owned());
+            return Err("reported as expired while still alive".to_owned());
         }
         env.oracle.count("sessions ended", 1);
         self.session = Session::default();
@@ -289,10 +285,10 @@ impl Session {
             ));
         }
         self.last_zxid = header.zxid;
-        let exchange = Answer {
+        let exchange = Exchange {
             session: self.id,
             request: zk::Request::read(kind, &mut request).expect(WELL_FORMED),
-            committed_then: sent.zxid_at_send,
+            zxid_at_send: sent.zxid_at_send,
             zxid: header.zxid,
             reply: match header.error {
                 ErrorCode::OK => Ok(Reply::read(kind, &mut body).expect(WELL_FORMED)),

@@ -11,7 +11,8 @@ use futures::FutureExt;
 use protocol::records::{EndTxnMarker, RecordIter};
 use storage::remote::codec::Document;
 use storage::remote::{
-    Archive, MarkerKind, PackSizes, Page, Point, PointId, SavedLog, SavedLogs, directory_of,
+    BackupStore, MarkerKind, PackSizes, Page, RestorePoint, RestorePointId, SavedLog, SavedLogs,
+    directory_for_generation,
 };
 use storage::{Offset, ProducerId, TopicIdPartition};
 
@@ -29,7 +30,7 @@ type CheckResult<T> = Result<T, Box<dyn Error>>;
 #[derive(Default, Clone)]
 pub(super) struct CheckedPoint {
     pub objects: BTreeSet<String>,
-    /// The chunk directories of the point's generations.
+    /// The chunk directories of all manifest generations in the restore point.
     directories: BTreeSet<String>,
     pub logs: BTreeMap<TopicIdPartition, Range<Offset>>,
 }
@@ -40,7 +41,8 @@ impl World {
         let Some(bucket) = self.bucket.clone() else { return };
         let Some(backup) = self.oracle.committed_image.backup().cloned() else { return };
         bucket.borrow_mut().complete_delayed_writes(self.now_us);
-        let parse_own = |name: &str| PointId::parse(file_name(name)).filter(|id| id.owner == backup.owner);
+        let parse_own =
+            |name: &str| RestorePointId::parse(file_name(name)).filter(|id| id.owner == backup.owner);
         let new: Vec<_> =
             bucket.borrow_mut().unchecked.extract_if(.., |name| parse_own(name).is_some()).collect();
         for id in new
@@ -52,20 +54,21 @@ impl World {
             self.trace.note(|| format!("the bucket has {id:?}"));
             self.oracle
                 .count(if id.is_complete { "complete restore points" } else { "partial restore points" }, 1);
-            match check(&self.oracle, Archive { bucket: &client, id: backup.id }, id)
+            match check(&self.oracle, BackupStore { bucket: &client, id: backup.id }, id)
                 .now_or_never()
-                .expect("the requests of checks complete immediately")
+                .expect("the checker's bucket requests complete immediately")
             {
                 Ok(checked) => drop(bucket.borrow_mut().checked.insert(id, checked)),
                 Err(error) => self.oracle.fail_unconditionally(format!("{id:?}: {error}")),
             }
         }
-        if let Some(problem) = bucket.borrow().problem.clone() {
+        if let Some(problem) = bucket.borrow().violation.clone() {
             self.oracle.fail_unconditionally(problem);
         }
     }
 
-    /// Returns a description unless the newest point has all records in intact objects, as it must at rest.
+    /// Describes what the newest restore point lacks, if anything. Once the cluster is quiescent, that point
+    /// must have all records in intact objects.
     pub(super) fn incomplete_point(&self) -> Option<String> {
         let (bucket, image) = (self.bucket.as_ref()?.borrow(), &self.oracle.committed_image);
         let newest = bucket.checked.last_key_value().filter(|(id, _)| {
@@ -83,7 +86,9 @@ impl World {
                 return Some(format!("no restore point has all of {id}"));
             }
         }
-        bucket.newest_damaged().map(|name| format!("the newest restore point needs {name}, which is damaged"))
+        bucket
+            .damaged_object_in_newest_point()
+            .map(|name| format!("the newest restore point needs {name}, which is damaged"))
     }
 
     /// Like `incomplete_point`, but also requires that the health check passes, and that unreferenced chunks
@@ -94,11 +99,11 @@ impl World {
             return Some(text);
         }
         let (id, newest) = bucket.checked.last_key_value()?;
-        // A controller whose clock was ahead keeps a predecessor's points for days. Chunks that a snapshot
-        // uploaded before it noticed the lease are kept if their writer or offsets are later than the
-        // partition's.
+        // Skip the orphan check in two cases. A controller whose clock was ahead keeps a predecessor's
+        // restore points for days. Chunks that a cluster copy uploaded before it detected the lease are kept
+        // if their writer or offsets are ahead of the partition's.
         if bucket.points().has_predecessor(id.owner)
-            || self.snapshot.as_ref().is_some_and(|copy| copy.has_started())
+            || self.cluster_copy.as_ref().is_some_and(|copy| copy.has_started())
         {
             return None;
         }
@@ -118,10 +123,10 @@ impl World {
         let mut chunks = newest.directories.iter().flat_map(|directory| bucket.list(directory));
         let client = BucketClient::new(self.bucket.as_ref()?, None, 0);
         let mut markers = MarkerKind::Quarantine.list(&client, None).now_or_never()?.ok()?;
-        // A predecessor's later records are kept. After a clock jump, so are chunks whose marker is ahead of
-        // some node's proven time.
-        let proven_ms = self.nodes.iter().map(|node| node.machine.shard().now.get().proven.0).min()?;
-        markers.retain(|marker| self.predecessor.is_some() || marker.time_ms > proven_ms);
+        // Quarantined chunks may remain if they hold a predecessor's later records or, after a clock jump, if
+        // their marker is ahead of some node's validated time.
+        let validated_ms = self.nodes.iter().map(|node| node.machine.shard().now.get().validated.0).min()?;
+        markers.retain(|marker| self.predecessor.is_some() || marker.time_ms > validated_ms);
         let is_kept = |name: &String| {
             newest.objects.contains(name)
                 || markers.iter().any(|marker| marker.object.name(marker.id) == *name)
@@ -130,14 +135,14 @@ impl World {
     }
 }
 
-async fn check(oracle: &Oracle, archive: Archive<'_>, id: PointId) -> CheckResult<CheckedPoint> {
+async fn check(oracle: &Oracle, store: BackupStore<'_>, id: RestorePointId) -> CheckResult<CheckedPoint> {
     let (point, mut image, mut checked) =
-        (archive.point(id).await?, MetadataImage::new(), CheckedPoint::default());
-    image.replay_all(&decode_entry(&archive.metadata(&point)?)?)?;
+        (store.point(id).await?, MetadataImage::new(), CheckedPoint::default());
+    image.replay_all(&decode_entry(&store.metadata(&point)?)?)?;
     checked
         .objects
-        .extend(point.packs.iter().map(|pack| archive.pack_name(pack)).chain([archive.point_name(&id)]));
-    let SavedLogs { logs, sizes, mut lost_packs } = archive.logs(&point, |_| true).await?;
+        .extend(point.packs.iter().map(|pack| store.pack_name(pack)).chain([store.point_name(&id)]));
+    let SavedLogs { logs, sizes, mut lost_packs } = store.logs(&point, |_| true).await?;
     lost_packs.pop().map_or(Ok(()), Err)?;
     for topic in image
         .topics()
@@ -152,7 +157,7 @@ async fn check(oracle: &Oracle, archive: Archive<'_>, id: PointId) -> CheckResul
             let saved = logs.get(&id).ok_or_else(|| format!("{id} is absent"))?;
             let offsets =
                 saved.manifest.as_ref().map_or(saved.start, |manifest| manifest.log_start)..saved.end;
-            let found = read(archive, &sizes, id, saved, &mut checked).await?;
+            let found = read(store, &sizes, id, saved, &mut checked).await?;
             compare(
                 oracle,
                 TopicIdPartition { topic_id: origin.id, ..id },
@@ -172,7 +177,7 @@ async fn check(oracle: &Oracle, archive: Archive<'_>, id: PointId) -> CheckResul
 }
 
 async fn read(
-    archive: Archive<'_>,
+    store: BackupStore<'_>,
     sizes: &PackSizes,
     id: TopicIdPartition,
     saved: &SavedLog,
@@ -184,18 +189,18 @@ async fn read(
             .manifest
             .iter()
             .flat_map(|manifest| manifest.generations())
-            .map(|generation| directory_of(id, generation)),
+            .map(|generation| directory_for_generation(id, generation)),
     );
     for extent in saved.manifest.iter().flat_map(|manifest| &manifest.extents) {
         let name = extent.object.name(id);
         let chunks = if extent.is_page {
-            Page::from_bytes(&archive.bucket.get(&name, usize::MAX).await?.unwrap_or_default())?.chunks
+            Page::from_bytes(&store.bucket.get(&name, usize::MAX).await?.unwrap_or_default())?.chunks
         } else {
             vec![*extent]
         };
         checked.objects.insert(name);
         for chunk in chunks.iter().filter(|chunk| chunk.end > extent.start) {
-            let bytes = archive
+            let bytes = store
                 .bucket
                 .get(&chunk.object.name(id), usize::MAX)
                 .await?
@@ -207,10 +212,10 @@ async fn read(
         }
     }
     for (pack, piece) in &saved.pieces {
-        let packed = StoredBatch::parse_all(&[archive.read(sizes, *pack, &[*piece]).await?.remove(0)?])
+        let packed = StoredBatch::parse_all(&[store.read(sizes, *pack, &[*piece]).await?.remove(0)?])
             .ok_or("a pack is corrupt")?;
         batches.extend(packed.into_iter().filter(|batch| batch.span.end_offset > saved.start));
-        checked.objects.insert(archive.pack_name(pack));
+        checked.objects.insert(store.pack_name(pack));
     }
     Ok(batches)
 }
@@ -222,7 +227,7 @@ fn compare(
     mut found: Vec<StoredBatch>,
     is_compacted: bool,
 ) -> CheckResult<()> {
-    let history = oracle.history(id).ok_or("it never had a leader")?;
+    let history = oracle.history(id).ok_or("the partition never had a leader")?;
     if offsets.start > history.deleted_below
         || offsets.end > history.end() && history.deleted_below < offsets.end
     {
@@ -231,7 +236,7 @@ fn compare(
     found.retain(|batch| batch.span.end_offset > offsets.start);
     let expected = history.batches_from(offsets.start);
     let expected = &expected[..expected.partition_point(|batch| batch.span.end_offset <= offsets.end)];
-    // The offset of each key's value.
+    // The offset of each key's latest value, excluding deleted keys.
     let table = |batches: &[StoredBatch]| {
         let mut table = BTreeMap::new();
         for view in
@@ -252,7 +257,7 @@ fn compare(
                 .into())
         }
         false if expected != found => Err(format!(
-            "it has {} batches, which are not the {} committed ones",
+            "the {} saved batches differ from the {} committed batches",
             found.len(),
             expected.len()
         )
@@ -262,7 +267,7 @@ fn compare(
 }
 
 /// Checks that a restore commits all batches of a transaction, or none.
-fn check_transactions(oracle: &Oracle, point: &Point, checked: &CheckedPoint) -> CheckResult<()> {
+fn check_transactions(oracle: &Oracle, point: &RestorePoint, checked: &CheckedPoint) -> CheckResult<()> {
     let mut outcomes = BTreeMap::new();
     let offsets_topic = oracle.committed_image.topic(OFFSETS_TOPIC).map(|topic| topic.id);
     for (id, saved) in &checked.logs {
@@ -295,7 +300,7 @@ fn check_transactions(oracle: &Oracle, point: &Point, checked: &CheckedPoint) ->
     Ok(())
 }
 
-/// Checks that the point has every record that was committed before any of its offset commits.
+/// Checks that the restore point has every record that was committed before the point's latest offset commit.
 fn check_order(oracle: &Oracle, checked: &CheckedPoint) -> CheckResult<()> {
     let (mut last_offset_us, mut first_lost_us) = (0, u64::MAX);
     for (id, saved) in &checked.logs {
@@ -308,7 +313,7 @@ fn check_order(oracle: &Oracle, checked: &CheckedPoint) -> CheckResult<()> {
         }
     }
     if last_offset_us > first_lost_us {
-        Err("its committed offsets are newer than its records".into())
+        Err("the saved offset commits are newer than the saved records".into())
     } else {
         Ok(())
     }

@@ -42,7 +42,7 @@ impl Model {
         let view = batch.view();
         for record in RecordIter::new(&view, view.payload()).flatten() {
             let record = ZnodeRecord::decode(record.key.unwrap_or_default(), record.value);
-            match record.expect("only the tree writes here") {
+            match record.expect("the log holds only znode records") {
                 ZnodeRecord::Node(path, Some(state)) => {
                     let node = self.nodes.entry(path.to_string()).or_default();
                     node.data = state.data.as_deref().unwrap_or_default().to_vec();
@@ -52,10 +52,10 @@ impl Model {
                 }
                 ZnodeRecord::Node(path, None) => drop(self.nodes.remove(&*path)),
                 ZnodeRecord::ChildStats(path, None) if !self.nodes.contains_key(&*path) => {}
-                ZnodeRecord::ChildStats(path, family) => {
-                    let (node, family) =
-                        (self.nodes.entry(path.to_string()).or_default(), family.unwrap_or_default());
-                    (node.children_changed, node.creations) = (family.pzxid, family.creations);
+                ZnodeRecord::ChildStats(path, child_stats) => {
+                    let (node, child_stats) =
+                        (self.nodes.entry(path.to_string()).or_default(), child_stats.unwrap_or_default());
+                    (node.children_changed, node.creations) = (child_stats.pzxid, child_stats.creations);
                 }
                 ZnodeRecord::Session(id, Some(_)) => drop(self.sessions.insert(id)),
                 ZnodeRecord::Session(id, None) => drop(self.sessions.remove(&id)),

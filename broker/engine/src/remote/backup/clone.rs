@@ -7,7 +7,7 @@ use coord::error::CoordError;
 use coord::metadata::decide::{self, Decision};
 use coord::remote::{Command, Report, Step};
 use futures::{StreamExt, TryStreamExt, stream};
-use storage::remote::{Manifest, family_of};
+use storage::remote::{Manifest, clone_family_id};
 use storage::{LeaderEpoch, TopicIdPartition};
 use uuid::Uuid;
 
@@ -19,11 +19,12 @@ use crate::remote::state::TieringError;
 use crate::remote::writer::ManifestWriter;
 use crate::remote::{RemoteHost, catalog};
 
-/// Less than the timeout of a forwarded request.
+/// How long to wait for the upload of the source's tail. Shorter than the timeout of a forwarded request.
 const FLUSH_TIMEOUT_MS: i64 = 20_000;
 const CONCURRENT_COMMANDS_MAX: usize = 64;
 
-/// Returns the clone's id. It has at least the records that were acknowledged when this was called.
+/// Clones `source` as `name`, and returns the clone's topic id. The clone has at least the records that were
+/// acknowledged before the call.
 pub async fn clone_topic<H: RemoteHost>(
     host: Rc<H>,
     source: String,
@@ -36,7 +37,7 @@ pub async fn clone_topic<H: RemoteHost>(
     let checked = submit(&host, move |image, context| {
         let source = image.topic(&source).ok_or(CoordError::UnknownTopicOrPartition)?.clone();
         decide::check_clonable(&source)?;
-        let id = Uuid::from_u64_pair(family_of(source.id), context.new_id().as_u64_pair().1);
+        let id = Uuid::from_u64_pair(clone_family_id(source.id), context.new_id().as_u64_pair().1);
         decide::clone_topic(image, &source, (id, &checked_name), LeaderEpoch(0), context)?;
         Ok(Decision::unchanged((source, id)))
     });
@@ -88,9 +89,10 @@ async fn await_flush<H: RemoteHost>(
     }
 }
 
-/// Reports the partitions whose chunks have reached the high watermark at the first call with this token.
+/// Requests uploads up to each partition's high watermark as of the first call with `token`, and reports the
+/// partitions whose chunks have reached that offset.
 pub(super) fn flush(host: &impl RemoteHost, token: u64, topic_id: Uuid) -> Report {
-    let mut report = Report { error: host.remote().failure(host.now_ms()), ..Report::default() };
+    let mut report = Report { error: host.remote().current_error(host.now_ms()), ..Report::default() };
     for log in host.store().tiered_logs().iter().filter(|log| log.id().topic_id == topic_id) {
         let Some((leadership, writer)) =
             established_leadership(host, log).zip(ManifestWriter::for_log(host, log))
@@ -102,7 +104,7 @@ pub(super) fn flush(host: &impl RemoteHost, token: u64, topic_id: Uuid) -> Repor
         let (end, _) = *flushes.entry(token).or_insert((log.offsets().high_watermark, now_ms));
         match log.manifest().is_some_and(|manifest| manifest.end >= end) {
             true => report.logs.push(leadership),
-            false => log.require_tiered(end),
+            false => log.require_upload(end),
         }
     }
     report

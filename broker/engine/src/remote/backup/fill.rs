@@ -1,4 +1,4 @@
-//! Restores a shard's logs from the packs of a point. Chunks stay in the bucket.
+//! Restores a shard's logs from the packs of a restore point. Chunks stay in the bucket.
 //!
 //! Every replica fills its own log, with the same bytes, before any of them starts. After a crash it resumes
 //! at its log end offset. A damaged piece leaves a gap whose offsets count as missing, as after damage to the
@@ -11,7 +11,7 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 use coord::coordinator::CoordinatorRecord;
-use coord::metadata::{Backup, Restoring};
+use coord::metadata::{ActiveRestore, Backup};
 use coord::names::{ZNODES_TOPIC, is_internal};
 use coord::remote::{Catalog, Command, Report};
 use coord::znode::ZnodeRecord;
@@ -20,7 +20,9 @@ use protocol::records::{
     BatchBuilder, BatchOptions, CheckedBatch, EndTxnMarker, assign, end_txn_marker, iter_batches,
 };
 use storage::partition::Seed;
-use storage::remote::{Archive, Manifest, PackId, Piece, Point, PointId, RemoteError, SavedLog, SavedLogs};
+use storage::remote::{
+    BackupStore, Manifest, PackId, Piece, RemoteError, RestorePoint, RestorePointId, SavedLog, SavedLogs,
+};
 use storage::{AppendError, Offset, PartitionLog, ReadError, TopicIdPartition};
 
 use super::cuts::is_fully_packed;
@@ -32,7 +34,8 @@ use crate::replication::replicas::pause;
 
 const LOGGER: &str = "broker::remote";
 
-/// Zxids are offsets, and the lost cluster has used later ones.
+/// The number of offsets that the znode log skips per restore. Zxids are offsets, and the source cluster may
+/// have issued more of them after the restore point.
 const ZXID_JUMP: i64 = 1 << 28;
 const CONCURRENT_REQUESTS_MAX: usize = 8;
 const CONCURRENT_LOGS_MAX: usize = 64;
@@ -42,22 +45,22 @@ pub(super) async fn fill<H: RemoteHost>(host: Rc<H>, metadata_offset: i64) -> Re
     let Some(Backup { id, owner, restoring: Some(restoring), .. }) = host.image().backup().cloned() else {
         return Ok(Report::default());
     };
-    let (remote, archive) = (host.remote(), Archive { bucket: host.remote().bucket()?, id });
+    let (remote, backup_store) = (host.remote(), BackupStore { bucket: host.remote().bucket()?, id });
     if !host.log_dirs().offline.is_empty() {
         return Err(TieringError::Step("a data directory is offline".to_owned()));
     }
-    let point = archive.point(restoring.point).await?;
+    let point = backup_store.point(restoring.point).await?;
     let SavedLogs { mut logs, lost_packs, sizes } =
-        archive.logs(&point, |id| host.store().partition(id).is_some()).await?;
+        backup_store.logs(&point, |id| host.store().partition(id).is_some()).await?;
     if !lost_packs.is_empty() {
-        // With a lost mount, all packs look lost.
+        // Rule out an unmounted or wrong bucket, in which all packs would appear lost.
         probe::check_bucket_identity(&*host).await?;
         compensate_for_lost_packs(&*host, &point, &mut logs);
     }
     let mut targets = BTreeMap::new();
     for (id, saved) in logs {
         let log = host.store().partition(&id).ok_or(TieringError::Outdated)?;
-        targets.insert(id, Target { host: &host, log, saved, lost: RefCell::default() });
+        targets.insert(id, RestoreTarget { host: &host, log, saved, lost: RefCell::default() });
     }
     let _paused = targets
         .keys()
@@ -66,7 +69,7 @@ pub(super) async fn fill<H: RemoteHost>(host: Rc<H>, metadata_offset: i64) -> Re
         .ok_or(TieringError::Outdated)?;
 
     let (mut pieces, mut total) = (Vec::new(), 0);
-    for (id, Target { log, saved, .. }) in &targets {
+    for (id, RestoreTarget { log, saved, .. }) in &targets {
         total += saved.pieces.iter().map(|(_, piece)| u64::from(piece.bytes)).sum::<u64>();
         pieces.extend(
             saved
@@ -91,7 +94,7 @@ pub(super) async fn fill<H: RemoteHost>(host: Rc<H>, metadata_offset: i64) -> Re
             pieces.iter().map(|piece| piece.bytes as usize).sum(),
         )
         .await;
-        archive.read(&sizes, request[0].0, &pieces).await
+        backup_store.read(&sizes, request[0].0, &pieces).await
     };
     let mut downloads = stream::iter(requests.clone())
         .map(download)
@@ -107,7 +110,7 @@ pub(super) async fn fill<H: RemoteHost>(host: Rc<H>, metadata_offset: i64) -> Re
             remote.backup.filled_bytes.set((done, total));
         }
     }
-    // A failure must not cancel the others, which may be writing a checkpoint.
+    // One log's failure must not cancel the other logs, which may be writing a checkpoint.
     let finished = stream::iter(targets.values())
         .map(|target| target.finish(&point, &restoring, owner))
         .buffered(CONCURRENT_LOGS_MAX);
@@ -124,7 +127,7 @@ pub(super) async fn fill<H: RemoteHost>(host: Rc<H>, metadata_offset: i64) -> Re
 /// bucket for its chunks.
 fn compensate_for_lost_packs(
     host: &impl RemoteHost,
-    point: &Point,
+    point: &RestorePoint,
     logs: &mut BTreeMap<TopicIdPartition, SavedLog>,
 ) {
     for log in host.store().partitions().iter().filter_map(|id| host.store().partition(id)) {
@@ -140,21 +143,21 @@ fn compensate_for_lost_packs(
     }
 }
 
-struct Target<'a, H: RemoteHost> {
+struct RestoreTarget<'a, H: RemoteHost> {
     host: &'a Rc<H>,
     log: PartitionLog<H::Disk>,
     saved: SavedLog,
-    /// The offsets of its damaged pieces.
+    /// The offset ranges of the log's damaged pieces.
     lost: RefCell<Vec<Range<Offset>>>,
 }
 
-impl<H: RemoteHost> Target<'_, H> {
+impl<H: RemoteHost> RestoreTarget<'_, H> {
     fn end(&self) -> Offset {
         self.log.offsets().log_end_offset
     }
 
-    /// A replica that has lost its disk may still be filling when the others start. Then it copies the rest
-    /// from its leader.
+    /// Fails if the restore has ended. A replica that has lost its disk may still be restoring when the other
+    /// replicas start; it then replicates the rest from its leader.
     fn check_restoring(&self) -> Result<(), TieringError> {
         self.host.image().restoring().map(drop).ok_or(TieringError::Outdated)
     }
@@ -213,7 +216,12 @@ impl<H: RemoteHost> Target<'_, H> {
     }
 
     /// Ends the log's transactions and sessions, and registers its chunks.
-    async fn finish(&self, point: &Point, restoring: &Restoring, owner: u64) -> Result<(), TieringError> {
+    async fn finish(
+        &self,
+        point: &RestorePoint,
+        restoring: &ActiveRestore,
+        owner: u64,
+    ) -> Result<(), TieringError> {
         self.start_at(self.saved.start).await?;
         let mut producers = self.log.producers();
         producers.sort_by_key(|producer| producer.producer_id);
@@ -270,13 +278,13 @@ impl<H: RemoteHost> Target<'_, H> {
 }
 
 /// The record that makes schema ids jump ahead, in the format of `schemas::registry::Record`.
-fn schemas_restored(point: &Point, owner: u64) -> Option<Bytes> {
+fn schemas_restored(point: &RestorePoint, owner: u64) -> Option<Bytes> {
     let key = br#"{"keytype":"RESTORED","subject":null,"magic":0}"#;
-    let value = format!(r#"{{"restores":{}}}"#, PointId::restores_of(owner).max(1));
+    let value = format!(r#"{{"restores":{}}}"#, RestorePointId::restore_count(owner).max(1));
     single_record_batch(point.id.time_ms, key, Some(value.as_bytes()))
 }
 
-fn new_session_secret(restoring: &Restoring) -> Option<Bytes> {
+fn new_session_secret(restoring: &ActiveRestore) -> Option<Bytes> {
     let (key, value) =
         ZnodeRecord::Tree { secret: restoring.session_secret[..].try_into().ok()? }.encode().ok()?;
     single_record_batch(restoring.point.time_ms, &key, value.as_deref())

@@ -43,8 +43,9 @@ pub(in crate::remote) async fn run<H: RemoteHost>(host: Rc<H>) {
             continue;
         }
         let has_backup = host.image().backup().is_some();
-        match Box::pin(save(&host, attempt)).await {
-            // The first point follows the first lease.
+        match Box::pin(run_backup_cycle(&host, attempt)).await {
+            // The backup was just created. Stay due, so that the first point is written once the lease is
+            // acquired.
             Ok(()) if !has_backup && host.image().backup().is_some() => attempt = 0,
             Ok(()) => {
                 (due_ms, attempt) = (start_ms + (settings.listing_interval_ms() - settings.tick_ms / 2), 0)
@@ -60,13 +61,14 @@ pub(in crate::remote) async fn run<H: RemoteHost>(host: Rc<H>) {
     }
 }
 
-/// A cluster that waits for a restore must not add a backup of its own.
+/// Returns whether the cluster has a backup or may have data for one. An empty cluster may be waiting for a
+/// restore, and must not create its own backup.
 fn needs_backup(image: &MetadataImage) -> bool {
     image.backup().is_some()
         || [REMOTE_LOGS_TOPIC, ZNODES_TOPIC, SCHEMAS_TOPIC].iter().any(|name| image.topic(name).is_some())
 }
 
-async fn save<H: RemoteHost>(host: &Rc<H>, attempt: u32) -> Result<(), TieringError> {
+async fn run_backup_cycle<H: RemoteHost>(host: &Rc<H>, attempt: u32) -> Result<(), TieringError> {
     let _guard = host.remote().backup.start_lock.lock().await;
     if host.image().backup().is_none() {
         if [REMOTE_LOGS_TOPIC, SCHEMAS_TOPIC].iter().all(|name| host.image().topic(name).is_none())
@@ -88,8 +90,8 @@ async fn save<H: RemoteHost>(host: &Rc<H>, attempt: u32) -> Result<(), TieringEr
     }
 }
 
-/// Writes the claim before the metadata record, so that a bucket without the claim is known to be the wrong
-/// one.
+/// Creates the cluster's backup. Writes the ownership claim before the metadata record, so that a missing
+/// claim indicates the wrong bucket.
 async fn create_backup<H: RemoteHost>(host: &Rc<H>) -> Result<(), TieringError> {
     crate::remote::probe::check_shared(&**host, &[])?;
     let backup = Backup {
@@ -98,7 +100,7 @@ async fn create_backup<H: RemoteHost>(host: &Rc<H>) -> Result<(), TieringError> 
         lease_epoch: 0,
         restoring: None,
     };
-    host.remote().archive(backup.id)?.claim(backup.owner).await?;
+    host.remote().backup_store(backup.id)?.claim(backup.owner).await?;
     let decide =
         move |image: &MetadataImage| image.backup().is_none().then_some(MetadataRecord::Backup(backup));
     Ok(submit(host, move |image, _| Ok(Decision { records: decide(image).into_iter().collect(), reply: () }))

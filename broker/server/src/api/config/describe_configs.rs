@@ -41,8 +41,8 @@ use crate::shard::Shard;
 /// Responds from this shard's image and the node's settings.
 pub(crate) async fn handle(call: Call) -> HandlerResult {
     let request: DescribeConfigsRequest<'_> = call.decode()?;
-    let tiering_failure = if requests_status(&request, TIERING_FAILURE_CONFIG) {
-        call.shard.tiering_failure().await
+    let tiering_error = if requests_status(&request, TIERING_FAILURE_CONFIG) {
+        call.shard.tiering_error().await
     } else {
         None
     };
@@ -78,7 +78,7 @@ pub(crate) async fn handle(call: Call) -> HandlerResult {
         Vec::new()
     };
     settings.extend(produce_rejection.map(kafka_names::produce_rejection));
-    settings.extend(tiering_failure.map(kafka_names::tiering_failure));
+    settings.extend(tiering_error.map(kafka_names::tiering_failure));
     settings.extend((strays > 0).then(|| kafka_names::stray_partitions(strays)));
     settings.extend((tiered > 0).then(|| kafka_names::tiered_replicas(tiered)));
     let describer = ConfigDescriber {
@@ -97,7 +97,8 @@ pub(crate) async fn handle(call: Call) -> HandlerResult {
     call.respond(&response)
 }
 
-/// Version 0 has no config source, only `is_default`: whether the value is not set for this resource.
+/// Sets `is_default` on the configs that the resource does not override. Version 0 has this flag instead of a
+/// config source.
 fn mark_defaults(result: &mut DescribeConfigsResult<'_>) {
     let is_topic = result.resource_type == ConfigResourceType::Topic.wire();
     for config in &mut result.configs {
@@ -122,7 +123,7 @@ struct ConfigDescriber<'a> {
     authorize: &'a dyn Fn(i8, &str) -> Result<(), ErrorCode>,
     image: &'a MetadataImage,
     node_id: i32,
-    /// May be empty if the request has no broker resource.
+    /// This broker's settings. Empty if the request has no broker resource.
     settings: Vec<BrokerSetting>,
     /// The dynamic cluster-wide defaults.
     cluster_settings: Vec<BrokerSetting>,

@@ -1,4 +1,5 @@
-//! ReclaimBackup (key 20038): makes the cluster the current owner of its objects again.
+//! ReclaimBackup (key 20038): makes the cluster the owner of its backup again, after a takeover or a rollback
+//! of its disks.
 
 use std::rc::Rc;
 
@@ -9,10 +10,10 @@ use protocol::messages::{ReclaimBackupRequest, ReclaimBackupResponse};
 
 use crate::api::call::{Call, HandlerResult};
 
-/// Responds when the claim is in the bucket and in the metadata.
+/// Responds when the ownership claim is in the bucket and in the metadata.
 pub(crate) async fn handle(call: Call) -> HandlerResult {
     let request: ReclaimBackupRequest<'_> = call.decode()?;
-    call.respond(&respond(&call, &request).await.unwrap_or_else(|BackupError(code, message)| {
+    call.respond(&execute(&call, &request).await.unwrap_or_else(|BackupError(code, message)| {
         ReclaimBackupResponse {
             error_code: code.0,
             error_message: Some(message.into()),
@@ -21,7 +22,7 @@ pub(crate) async fn handle(call: Call) -> HandlerResult {
     }))
 }
 
-async fn respond(
+async fn execute(
     call: &Call,
     request: &ReclaimBackupRequest<'_>,
 ) -> Result<ReclaimBackupResponse<'static>, BackupError> {

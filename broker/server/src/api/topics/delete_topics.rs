@@ -17,7 +17,7 @@ use uuid::Uuid;
 
 use crate::api::call::{Call, HandlerResult};
 
-/// From this version on, requests over the controller mutation quota are rejected (KIP-599).
+/// The first version in which requests over the controller mutation quota are rejected (KIP-599).
 const FIRST_VERSION_WITH_STRICT_QUOTA: i16 = 5;
 
 pub(crate) async fn handle(call: Call) -> HandlerResult {
@@ -96,14 +96,14 @@ pub(crate) fn take_denied(
     request.topics.retain(|topic| match (&topic.name, topic.topic_id.is_nil()) {
         (Some(name), true) => is_allowed(TopicSelector::Name(name.to_string())),
         (None, false) => is_allowed(TopicSelector::Id(topic.topic_id)),
-        // Invalid: it selects nothing.
+        // The entry is invalid, and `selectors` rejects it.
         _ => true,
     });
     denied
 }
 
 /// Adds the errors of denied topics to the controller's response.
-pub(crate) fn complete(
+pub(crate) fn amend_response(
     _: &Call,
     response: &mut DeleteTopicsResponse<'_>,
     denied: Vec<DeletableTopicResult<'static>>,
@@ -124,8 +124,8 @@ fn authorize(
         TopicSelector::Name(name) => name.as_str(),
         TopicSelector::Id(id) => match image.topic_by_id(*id) {
             Some(topic) => &topic.name,
-            None if call.with_authorizer(|authority| {
-                authority.allows_unaudited(Operation::Delete, ResourceType::Cluster, CLUSTER_NAME)
+            None if call.with_authorizer(|authorizer| {
+                authorizer.allows_unaudited(Operation::Delete, ResourceType::Cluster, CLUSTER_NAME)
             }) =>
             {
                 return Ok(());
@@ -172,8 +172,8 @@ fn find<'i>(image: &'i MetadataImage, selector: &TopicSelector) -> Option<&'i To
 }
 
 fn is_super_user(call: &Call) -> bool {
-    call.with_authorizer(|authority| {
-        authority.rules.is_some_and(|rules| rules.is_super_user(&call.session.principal))
+    call.with_authorizer(|authorizer| {
+        authorizer.rules.is_some_and(|rules| rules.is_super_user(&call.session.principal))
     })
 }
 

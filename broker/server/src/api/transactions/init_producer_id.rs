@@ -17,10 +17,10 @@ use crate::api::old_versions::producer_fenced;
 const NO_PRODUCER_ID: i64 = -1;
 const NO_PRODUCER_EPOCH: i16 = -1;
 
-/// From this version on, a fenced producer gets PRODUCER_FENCED.
+/// The first version in which a fenced producer gets PRODUCER_FENCED.
 const FIRST_VERSION_WITH_PRODUCER_FENCED: i16 = 4;
 
-/// Responds with an id from this shard's block, or with the transaction coordinator's result.
+/// Responds with an id from this shard's producer id block, or with the transaction coordinator's result.
 pub(crate) async fn handle(call: Call) -> HandlerResult {
     let request: InitProducerIdRequest<'_> = call.decode()?;
     let result = match request.transactional_id.as_deref() {
@@ -35,7 +35,7 @@ pub(crate) async fn handle(call: Call) -> HandlerResult {
                 spare_producer_id: None,
             };
             let principal = call
-                .with_authorizer(|authority| authority.rules.is_some())
+                .with_authorizer(|authorizer| authorizer.rules.is_some())
                 .then_some(&call.session.principal);
             transactions::request::request_as(&call.shard, principal, transactional_id, init).await
         }
@@ -56,7 +56,7 @@ fn authorize(call: &Call, request: &InitProducerIdRequest<'_>) -> Result<(), Err
     match request.transactional_id.as_deref() {
         Some(id) => call.authorize(Operation::Write, ResourceType::TransactionalId, id),
         None if call
-            .with_authorizer(|authority| authority.allows_any(Operation::Write, ResourceType::Topic)) =>
+            .with_authorizer(|authorizer| authorizer.allows_any(Operation::Write, ResourceType::Topic)) =>
         {
             Ok(())
         }

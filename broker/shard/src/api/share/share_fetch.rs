@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use broker_engine::data::partitions::{self, ByOwner, LeaderPartition, TopicName};
-use broker_engine::node::share_sessions::{OPEN, Session};
+use broker_engine::node::share_sessions::{INITIAL_EPOCH, Session};
 use broker_engine::share::fetch::{self, Delivery, ShareFetch};
 use broker_runtime as runtime;
 use coord::security::quotas::QuotaKey;
@@ -33,7 +33,7 @@ use crate::net::DispatchOutcome;
 use crate::shard::Shard;
 
 const RECORD_LIMIT_MODE: i8 = 1;
-/// Clients refetch immediately after most errors, so a response with only errors is delayed.
+/// The delay of a response that has only errors, because clients refetch immediately after most errors.
 const ERROR_BACKOFF: Duration = Duration::from_millis(100);
 
 /// Responds when the acknowledgements are durable, and there are records or the wait is over.
@@ -109,7 +109,7 @@ fn begin_session(call: &Call, request: &ShareFetchRequest<'_>) -> Result<Session
         request.member_id.as_deref(),
         requested_partitions(request).count() + forgotten.clone().count(),
     )?;
-    let is_opening = request.share_session_epoch == OPEN;
+    let is_opening = request.share_session_epoch == INITIAL_EPOCH;
     if is_opening
         && requested_partitions(request).any(|(_, partition)| !partition.acknowledgement_batches.is_empty())
         || request.is_renew_ack

@@ -1,7 +1,8 @@
 //! Compaction of chunks, by the rules of the [local cleaner](crate::partition::cleanup::cleaner).
 //!
-//! A pass maps the keys of the dirty chunks, then rewrites all chunks up to there, oldest first. Replicas
-//! take producers and leader epochs from seeds, so no empty batches are left for them.
+//! A pass builds the offset map of the dirty chunks, and then rewrites all chunks up to the end of the mapped
+//! range, oldest first. New replicas get producer state and leader epochs from a `Seed`, so no empty batches
+//! are retained to preserve that state.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -18,7 +19,8 @@ use crate::remote::codec::FormatError;
 use crate::remote::{ChunkBuilder, Downloads, Extent, Footer, Manifest, RemoteError};
 use crate::{LogConfig, Offset, TopicIdPartition};
 
-const REQUEST_BLOCKS: usize = 4;
+/// The number of blocks downloaded per request.
+const BLOCKS_PER_REQUEST: usize = 4;
 const CONCURRENT_REQUESTS: usize = 4;
 
 /// Returns the prefix of `chunks` that a pass would rewrite, if one is due.
@@ -35,7 +37,8 @@ pub fn due_for_compaction<'a>(
     let dirty = &dirty[..dirty.iter().take_while(is_old_enough).count()];
     let [clean_bytes, dirty_bytes] =
         [clean, dirty].map(|chunks| chunks.iter().map(|chunk| chunk.bytes as f64).sum::<f64>());
-    // The chunk's oldest record may have spent the other half of the lag waiting for the upload.
+    // Use half of `max.compaction.lag.ms`: the chunk's oldest record may have spent the other half waiting
+    // for its upload.
     let is_due = dirty.first()?.age_ms(now_ms) >= config.max_compaction_lag_ms / 2
         || dirty_bytes >= config.min_cleanable_dirty_ratio * (clean_bytes + dirty_bytes);
     is_due.then(|| &chunks[..clean.len() + dirty.len()])
@@ -50,8 +53,8 @@ pub struct Compactor<'a, H> {
     pub config: &'a LogConfig,
 }
 
-/// The state of a pass between two chunks.
-pub struct Rewrite {
+/// The state that a pass carries from one chunk to the next.
+pub struct RewriteState {
     rules: FilterRules,
     filter_state: FilterState,
     /// The aborted transactions that the current output chunk must still list.
@@ -65,25 +68,25 @@ impl<H: CleanerHost> Compactor<'_, H> {
             stream::iter(self.downloads.load_blocks(self.id, footer.object, blocks).await)
         };
         Box::pin(
-            stream::iter(footer.blocks.chunks(REQUEST_BLOCKS))
+            stream::iter(footer.blocks.chunks(BLOCKS_PER_REQUEST))
                 .map(load)
                 .buffered(CONCURRENT_REQUESTS)
                 .flatten(),
         )
     }
 
-    fn corrupt(&self, chunk: &Extent) -> RemoteError {
+    fn corruption_error(&self, chunk: &Extent) -> RemoteError {
         RemoteError::Corrupt(chunk.object.name(self.id), FormatError::Content)
     }
 
-    /// Maps the keys at the `dirty` offsets until the map is full.
+    /// Builds the offset map of the `dirty` offsets, stopping early if the map fills up.
     pub async fn map_keys(
         &self,
         chunks: &[Extent],
         dirty: Range<Offset>,
         cleaner: &CleanerConfig,
         now_ms: i64,
-    ) -> Result<Rewrite, RemoteError> {
+    ) -> Result<RewriteState, RemoteError> {
         let Range { start, end: mut map_end } = dirty;
         let mut map = OffsetMap::new(
             (map_end.0 - start.0) as u64,
@@ -101,7 +104,7 @@ impl<H: CleanerHost> Compactor<'_, H> {
                     .host
                     .compute(move || (map_keys(&mut map, &aborted_ranges, &block, start), map))
                     .await;
-                if let Some(offset) = full_at.map_err(|_| self.corrupt(chunk))? {
+                if let Some(offset) = full_at.map_err(|_| self.corruption_error(chunk))? {
                     map_end = offset;
                     break 'chunks;
                 }
@@ -116,36 +119,37 @@ impl<H: CleanerHost> Compactor<'_, H> {
             last_records: Default::default(),
             aborted_ranges: Arc::default(),
         };
-        Ok(Rewrite { rules, filter_state: FilterState::default(), aborted: Vec::new() })
+        Ok(RewriteState { rules, filter_state: FilterState::default(), aborted: Vec::new() })
     }
 
     /// Filters the next chunk and passes the retained batches to `write`.
     pub async fn rewrite<E: From<RemoteError>>(
         &self,
-        mut state: Rewrite,
+        mut state: RewriteState,
         chunk: &Extent,
         mut write: impl AsyncFnMut(Bytes) -> Result<(), E>,
-    ) -> Result<Rewrite, E> {
+    ) -> Result<RewriteState, E> {
         let footer = self.downloads.footer(self.id, chunk).await?;
         state.start_chunk(chunk.end, &footer.aborted, self.config);
         let mut blocks = self.blocks(&footer);
         while let Some(block) = blocks.try_next().await? {
             let kept;
             (kept, state) = self.host.compute(move || (state.filter(&block), state)).await;
-            write(kept.map_err(|_| self.corrupt(chunk))?).await?;
+            write(kept.map_err(|_| self.corruption_error(chunk))?).await?;
         }
         Ok(state)
     }
 }
 
-impl Rewrite {
-    /// Below this offset the log is clean after the pass.
+impl RewriteState {
+    /// The offset below which the log is clean after the pass.
     pub fn end(&self) -> Offset {
         self.rules.map_end
     }
 
-    /// Starts the next chunk. Aborted batches can remain only in the last one. In a clone, the markers listed
-    /// in an earlier footer may be those of its source.
+    /// Starts the next input chunk. Aborted batches can survive only in the last chunk of the pass. Aborted
+    /// transactions from earlier footers are dropped, because in a cloned topic their markers may belong to
+    /// the source topic.
     fn start_chunk(&mut self, chunk_end: Offset, aborted: &[AbortedTxnEntry], config: &LogConfig) {
         let end = self.end();
         self.rules.aborted_ranges = Arc::new(AbortedRanges::new(aborted, config.planted));
@@ -153,8 +157,8 @@ impl Rewrite {
             aborted.iter().copied().filter(|entry| chunk_end >= end && entry.marker_offset >= end).collect();
     }
 
-    /// The last batch of the pass is retained with its records, so that consumers reach the end of the log.
-    /// Some clients fail on an empty batch.
+    /// Filters one block and drops empty batches, on which some clients fail. If the last batch of the pass
+    /// would become empty, it keeps its records, so that consumers reach the end of the log.
     fn filter(&mut self, block: &Bytes) -> Result<Bytes, BadBatch> {
         let (filtered, mut kept) = (filter(&self.rules, &mut self.filter_state, block)?, Vec::new());
         self.filter_state.take_aborted_with_batches();
@@ -184,7 +188,7 @@ mod tests {
     use crate::{LeaderEpoch, ProducerId};
 
     #[test]
-    fn an_abort_that_a_clone_has_inherited_does_not_cover_its_own_records() {
+    fn an_aborted_transaction_inherited_by_a_clone_does_not_hide_the_clones_records() {
         let rules = FilterRules {
             map: OffsetMap::new(1, 100, &[0; 16]),
             map_end: Offset(10),
@@ -194,7 +198,7 @@ mod tests {
             last_records: Default::default(),
             aborted_ranges: Arc::default(),
         };
-        let mut state = Rewrite { rules, filter_state: FilterState::default(), aborted: Vec::new() };
+        let mut state = RewriteState { rules, filter_state: FilterState::default(), aborted: Vec::new() };
         let abort = |producer, first, marker| AbortedTxnEntry {
             producer_id: ProducerId(producer),
             first_offset: Offset(first),
