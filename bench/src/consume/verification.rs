@@ -33,9 +33,9 @@ pub(crate) struct Verification {
 impl Verification {
     /// Counts an intact record. `describe` returns its location if it is a violation.
     #[inline]
-    pub(crate) fn record_order(&mut self, record_order: ArrivalOrder, describe: impl Fn() -> String) {
+    pub(crate) fn record_order(&mut self, order: ArrivalOrder, describe: impl Fn() -> String) {
         self.checked += 1;
-        match record_order {
+        match order {
             ArrivalOrder::InOrder => return,
             ArrivalOrder::Gap(missing) => self.lost += missing,
             ArrivalOrder::Duplicate => self.duplicated += 1,
@@ -45,7 +45,7 @@ impl Verification {
             }
         }
         self.record_first_error(|| {
-            let message = match record_order {
+            let message = match order {
                 ArrivalOrder::Gap(missing) => {
                     format!("{missing} preceding records from the same producer are missing")
                 }

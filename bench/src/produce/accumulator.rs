@@ -209,8 +209,8 @@ impl Accumulator {
         self.sequence = 0;
     }
 
-    fn batch_capacity(&mut self, batch_capacity: impl Fn(u64) -> u32) -> u32 {
-        *self.batch_capacity.get_or_insert_with(|| batch_capacity(self.taken))
+    fn batch_capacity(&mut self, capacity_for: impl Fn(u64) -> u32) -> u32 {
+        *self.batch_capacity.get_or_insert_with(|| capacity_for(self.taken))
     }
 
     fn take(&mut self, count: u32, closed_loop_ns: Option<u64>) -> Batch {

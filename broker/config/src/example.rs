@@ -40,10 +40,10 @@ pub fn render(loaded: &LoadedConfig) -> String {
             None => writeln!(text, "#{} = {value}", setting.name),
         };
     }
-    if !config.of_listeners.is_empty() {
+    if !config.listener_overrides.is_empty() {
         text.push_str("\n# Per-listener settings:\n");
     }
-    for (name, value) in &config.of_listeners {
+    for (name, value) in &config.listener_overrides {
         let name = format!("listener_name_{name}");
         let origin = origin_of(&name).unwrap_or_default();
         let value = if is_secret(&name) && !value.is_empty() { HIDDEN } else { value };

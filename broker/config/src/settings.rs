@@ -58,7 +58,7 @@ macro_rules! settings {
             $($(#[doc = $doc])+ pub $name: $type,)*
             /// Per-listener overrides, keyed by `<listener>_<setting>` in lower case, without the
             /// `listener_name_` prefix.
-            pub of_listeners: BTreeMap<String, String>,
+            pub listener_overrides: BTreeMap<String, String>,
             /// Unparsed defaults of topic configs, keyed by Kafka's broker-level names (`log.retention.ms`).
             /// `coord` defines their types and ranges.
             pub topic_defaults: BTreeMap<String, String>,
@@ -66,7 +66,7 @@ macro_rules! settings {
 
         impl Default for Config {
             fn default() -> Self {
-                Config { $($name: $default,)* of_listeners: BTreeMap::new(), topic_defaults: BTreeMap::new() }
+                Config { $($name: $default,)* listener_overrides: BTreeMap::new(), topic_defaults: BTreeMap::new() }
             }
         }
 
@@ -143,7 +143,7 @@ settings! {
     /// Maximum number of topics with their own traffic and size metrics. The busiest topics are reported. 0
     /// disables these metrics.
     topic_metrics_max: u32 = 1_000;
-    /// Maximum number of consumer groups with per-topic lag metrics. The groups with the highest lag are
+    /// Maximum number of group-topic pairs with lag metrics. The pairs with the highest lag are
     /// reported. 0 disables these metrics.
     group_metrics_max: u32 = 1_000;
     /// Let clients push their own metrics (KIP-714). They do so only if a subscription matches them.
@@ -638,7 +638,7 @@ settings! {
     /// Maximum of the group config `share.assignment.interval.ms`.
     /// (Kafka: `group.share.max.assignment.interval.ms`)
     group_share_max_assignment_interval_ms as "group.share.max.assignment.interval.ms": i32 = 15_000;
-    /// Deliveries after which a share group gives up a record.
+    /// Maximum number of delivery attempts for a record in a share group.
     /// (Kafka: `group.share.delivery.count.limit`)
     group_share_delivery_count_limit as "group.share.delivery.count.limit": i32 = 5;
     /// Minimum of the group config `share.delivery.count.limit`.

@@ -93,7 +93,7 @@ fn serve(
     socket.set_nonblocking(true)?;
     let run = async move || {
         if port != Port::Admin {
-            broker_runtime::keep_small_blocks();
+            broker_runtime::enable_small_blocks();
         }
         match TcpListener::from_std(socket.into()) {
             Ok(socket) => {

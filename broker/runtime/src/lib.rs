@@ -72,4 +72,4 @@ pub fn random_bits() -> u64 {
     let (high, low) = Uuid::new_v4().as_u64_pair();
     high.rotate_left(20) ^ low
 }
-pub use small_blocks::enable_on_this_thread as keep_small_blocks;
+pub use small_blocks::enable_on_this_thread as enable_small_blocks;

@@ -70,9 +70,9 @@ pub(crate) fn with_error_code<R>(result: Result<R, ZookeeperError>) -> Result<R,
     })
 }
 
-fn four_letter_word(broker: &RunningBroker, four_letter_word: &str) -> String {
+fn four_letter_word(broker: &RunningBroker, word: &str) -> String {
     let mut stream = TcpStream::connect(address(broker)).expect("connected");
-    stream.write_all(four_letter_word.as_bytes()).expect("sent");
+    stream.write_all(word.as_bytes()).expect("sent");
     // Half-close the connection, as `nc` does.
     stream.shutdown(Shutdown::Write).expect("half closed");
     let mut text = String::new();

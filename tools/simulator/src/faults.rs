@@ -256,9 +256,9 @@ impl World {
         self.schedule(until_us, Event::Fault(Fault::Unblock(from, to)));
     }
 
-    pub(super) fn inject(&mut self, inject: Fault) {
-        self.trace.note(|| format!("fault: {inject:?}"));
-        match inject {
+    pub(super) fn inject(&mut self, fault: Fault) {
+        self.trace.note(|| format!("fault: {fault:?}"));
+        match fault {
             Fault::Crash(node) => {
                 let down_us = 20_000 << self.random.below(9);
                 self.crash_for(node, down_us);

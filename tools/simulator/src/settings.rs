@@ -15,9 +15,9 @@ pub enum Workload {
     Znodes,
     /// Members of a share group, beside the clients of `transactions`.
     Queues,
-    /// Those of `transactions` or `queues` on tiered topics. The run ends with a restore. No seed chooses it.
+    /// `transactions` or `queues` on tiered topics, followed by a restore. Never chosen at random.
     Tiering,
-    /// Nodes that change the schema registry. No seed chooses it.
+    /// Nodes that change the schema registry. Never chosen at random.
     Schemas,
 }
 

@@ -354,10 +354,10 @@ impl World {
     // ---- processes
 
     /// Delivers an input to a node's process, if it is running.
-    fn deliver_input(&mut self, index: usize, deliver_input: Input) {
+    fn deliver_input(&mut self, index: usize, input: Input) {
         self.with_process(index, |process, env| {
             if let Some(process) = process {
-                process.handle(deliver_input, env);
+                process.handle(input, env);
             }
         });
     }

@@ -103,7 +103,7 @@ const PER_LISTENER_SETTINGS: [&str; 20] = [
     "sasl_kerberos_principal_to_local_rules",
 ];
 
-/// The key of a listener's setting in [`Config::of_listeners`].
+/// The key of a listener's setting in [`Config::listener_overrides`].
 pub(crate) fn listener_key(listener: &str, setting: &str) -> String {
     format!("{}_{setting}", canonical(listener))
 }
@@ -314,7 +314,7 @@ impl Config {
         }
         for setting in PER_LISTENER_SETTINGS {
             let key = listener_key(name, setting);
-            let Some(value) = self.of_listeners.get(&key) else { continue };
+            let Some(value) = self.listener_overrides.get(&key) else { continue };
             (find(setting).expect("the name of a setting").set)(&mut listener_config, value).map_err(
                 |allowed| {
                     let value = redact_invalid_value(setting, value);
@@ -354,7 +354,7 @@ impl Config {
 
     pub(crate) fn check_listeners(&self) -> Result<(), String> {
         let listeners = self.client_listeners().map_err(|error| error.to_string())?;
-        self.of_listeners.keys().try_for_each(|key| Self::check_listener_key(key, &listeners))?;
+        self.listener_overrides.keys().try_for_each(|key| Self::check_listener_key(key, &listeners))?;
         for listener in listeners.iter().chain(&self.zookeeper_listener()) {
             let listener_config = self.for_listener(&listener.name).map_err(|error| error.to_string())?;
             if listener.protocol.has_tls() {

@@ -83,7 +83,7 @@ impl MergedConfig {
         let name = canonical(&name);
         if let Some(listener_key) = name.strip_prefix("listener_name_") {
             // The listener name is validated later, once all listeners are known.
-            config.of_listeners.insert(listener_key.to_owned(), value.to_owned());
+            config.listener_overrides.insert(listener_key.to_owned(), value.to_owned());
             self.origins.insert(name.clone(), describe_origin(&name));
             return Ok(());
         }

@@ -37,7 +37,7 @@ pub(super) async fn find_cluster<H: ControllerHost>(
         return Err(Error::Other(format!(
             "the data directory {} is empty, but node {peer} knows this node as a member of an existing cluster; to rejoin \
              it, list its current voters in controller_quorum_voters, or see 'brokerctl quorum recover' if the others are \
-             no majority; to found a new cluster, stop its nodes first",
+             not a majority; to bootstrap a new cluster, stop its nodes first",
             data_dir.display()
         )));
     }

@@ -303,7 +303,7 @@ impl<H: Host> RemoteState<H> {
             ),
             (
                 "broker_remote_upload_lag_bytes",
-                "Bytes of those partitions that are not in the bucket.",
+                "Bytes of tiered partitions led by this broker that are not in the bucket.",
                 writers.values().map(|writer| writer.untiered_bytes()).sum(),
             ),
             ("broker_remote_memory_used_bytes", "Memory of uploads and downloads, in bytes.", memory),

@@ -114,7 +114,7 @@ impl Balancer {
             {
                 broker_log::warn!(
                     partitions,
-                    "cannot replace replicas of dead brokers: there is no leader, or no other broker with room"
+                    "cannot replace replicas of dead brokers: there is no leader, or no other broker with free space"
                 );
             }
         }

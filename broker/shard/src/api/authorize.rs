@@ -28,13 +28,13 @@ pub fn authorization_error(resource_type: ResourceType) -> ErrorCode {
 
 impl Call {
     /// Runs a closure with the authorizer for this request.
-    pub fn with_authorizer<R>(&self, with_authorizer: impl FnOnce(SessionAuthorizer<'_>) -> R) -> R {
+    pub fn with_authorizer<R>(&self, f: impl FnOnce(SessionAuthorizer<'_>) -> R) -> R {
         let (live, image) = (self.shard.live_config(), self.shard.image());
         let rules = match &self.rules {
             RulesSource::Local => live.authorizer.as_ref(),
             RulesSource::Explicit(rules) => rules.as_ref(),
         };
-        with_authorizer(SessionAuthorizer { rules, acls: &image.security().acls, session: &self.session })
+        f(SessionAuthorizer { rules, acls: &image.security().acls, session: &self.session })
     }
 
     /// Authorizes an operation. A denial returns the error code of the resource type.

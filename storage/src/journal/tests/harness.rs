@@ -75,8 +75,8 @@ pub(crate) struct Model {
 pub(crate) type SharedModel = Rc<RefCell<Model>>;
 
 impl Model {
-    fn on_event(&mut self, on_event: JournalEvent) {
-        match on_event {
+    fn on_event(&mut self, event: JournalEvent) {
+        match event {
             JournalEvent::Started(commit) => self.last_commit = Some(commit),
             JournalEvent::Done(commit) => {
                 let newest = self.last_commit.as_ref().unwrap().seq;

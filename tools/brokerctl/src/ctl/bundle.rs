@@ -102,7 +102,7 @@ fn command_output(line: &[String], global: &GlobalArgs) -> String {
         Ok(cli) => cli,
         Err(error) => return error.to_string(),
     };
-    cli.global = GlobalArgs { json: false, is_conversation: false, ..global.clone() };
+    cli.global = GlobalArgs { json: false, is_interactive: false, ..global.clone() };
     let mut out = Vec::new();
     let outcome = run_command(&cli, &mut io::empty(), &mut out);
     let mut text = strip_colors(&String::from_utf8_lossy(&out));

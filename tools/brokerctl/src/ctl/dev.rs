@@ -123,7 +123,7 @@ pub(crate) fn run(
         DevCommand::Purge { folder, yes } => {
             let dev = DevCluster::open(folder)?;
             let dir = dev.dir.display().to_string();
-            if global.is_conversation
+            if global.is_interactive
                 && !yes
                 && !prompt::confirm(input, &format!("Delete all data in {dir}?"))?
             {

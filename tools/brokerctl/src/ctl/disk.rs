@@ -27,7 +27,7 @@ pub(crate) enum DiskCommand {
     Replace {
         #[command(flatten)]
         target: Target,
-        /// Carry it out instead of only describing it
+        /// Apply the change instead of only describing it
         #[arg(long)]
         execute: bool,
     },

@@ -31,10 +31,10 @@ pub(crate) struct RepairArgs {
     /// Topics, each optionally with partitions, such as orders:0,3 [default: all]
     #[arg(value_name = "TOPIC[:PARTITIONS]")]
     topics: Vec<TopicSelector>,
-    /// Give up the records instead of only showing them
+    /// Accept the loss of the records instead of only showing them
     #[arg(long)]
     execute: bool,
-    /// Give up records even if a replica that may have them is down
+    /// Accept the loss even if a replica that may have the records is down, or the bucket may have them
     #[arg(long)]
     force: bool,
 }

@@ -116,7 +116,7 @@ pub struct GlobalArgs {
     is_for_terminal: bool,
     /// Whether there is a person to be asked.
     #[arg(skip)]
-    is_conversation: bool,
+    is_interactive: bool,
 }
 
 impl GlobalArgs {
@@ -249,7 +249,7 @@ pub fn main() -> ExitCode {
     let mut cli = Cli::try_parse().unwrap_or_else(|error| client_security::exit_with_usage(&error));
     let stdout = io::stdout();
     cli.global.is_for_terminal = stdout.is_terminal();
-    cli.global.is_conversation = terminal::is_interactive();
+    cli.global.is_interactive = terminal::is_interactive();
     terminal::detect();
     let mut out = io::BufWriter::with_capacity(256 << 10, stdout.lock());
     let outcome =

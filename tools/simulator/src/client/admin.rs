@@ -168,8 +168,8 @@ impl Admin {
         })
     }
 
-    pub(super) fn on_response(&mut self, correlation_id: u64, on_response: &Response) {
-        let _ = self.base.complete(correlation_id, on_response);
-        self.base.needs_metadata |= matches!(on_response, Response::Failed);
+    pub(super) fn on_response(&mut self, correlation_id: u64, response: &Response) {
+        let _ = self.base.complete(correlation_id, response);
+        self.base.needs_metadata |= matches!(response, Response::Failed);
     }
 }

@@ -103,9 +103,9 @@ impl ShareConsumer {
         queues::Request::Acknowledge(id, acks)
     }
 
-    pub(super) fn on_response(&mut self, correlation_id: u64, on_response: &Response, _: &mut ClientEnv<'_>) {
-        let Some(Some(id)) = self.base.complete(correlation_id, on_response) else { return };
-        match on_response {
+    pub(super) fn on_response(&mut self, correlation_id: u64, response: &Response, _: &mut ClientEnv<'_>) {
+        let Some(Some(id)) = self.base.complete(correlation_id, response) else { return };
+        match response {
             Response::Acquired(offsets) => self.held.entry(id).or_default().extend(offsets),
             Response::Finished(finished) => self.finished.clone_from(finished),
             Response::Done => {}

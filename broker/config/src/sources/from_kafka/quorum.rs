@@ -161,7 +161,7 @@ impl KafkaTranslation {
             if !config.cluster_standalone {
                 let remedy = self.remedy_for_standalone(config);
                 self.warnings.push(format!(
-                    "{STANDALONE_REASON}, so other nodes would wait for it in vain; to let them join, add {remedy}"
+                    "{STANDALONE_REASON}, so other nodes would wait for it forever; to let them join, add {remedy}"
                 ));
             }
         }
@@ -197,7 +197,7 @@ impl KafkaTranslation {
         if is_new_broker && controllers == 1 && config.cluster_secret_file.is_none() {
             let remedy = self.remedy_for_standalone(config);
             self.warnings.push(format!(
-                "if this node keeps waiting for its only controller, that one may be a broker that runs standalone; then add {remedy}"
+                "if this node keeps waiting for its only controller, that node may be a broker that runs standalone; then add {remedy}"
             ));
         }
     }

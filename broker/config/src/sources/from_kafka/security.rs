@@ -210,7 +210,7 @@ impl KafkaTranslation {
             merged.config.client_listeners().map_err(|error| ConfigError::Conflict(error.to_string()))?;
         for listener in listeners.iter().filter(|listener| listener.protocol == SecurityProtocol::SaslSsl) {
             let key = listener_key(&listener.name, CLIENT_AUTH);
-            if merged.config.of_listeners.contains_key(&key) {
+            if merged.config.listener_overrides.contains_key(&key) {
                 continue;
             }
             merged.apply("Kafka's default for SASL_SSL", &format!("listener_name_{key}"), "none")?;

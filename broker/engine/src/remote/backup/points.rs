@@ -163,7 +163,7 @@ pub(super) async fn choose(host: &impl RemoteHost, selector: &Selector) -> Resul
         return Ok(chosen);
     };
     Err(BackupError::invalid(format!(
-        "Cluster {} went on writing restore points after cluster {} had taken over, as after a drill on a copy of the bucket. {advice}, and choose one with --cluster.",
+        "Cluster {} continued to write restore points after cluster {} had taken over, as after a drill on a copy of the bucket. {advice}, and choose one with --cluster.",
         describe(backup_store, competing).await?.cluster_text(),
         chosen.cluster_text()
     )))

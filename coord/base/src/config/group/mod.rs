@@ -57,7 +57,7 @@ pub static GROUP_CONFIGS: &[ConfigDefinition] = &[
         ConfigType::String,
         "",
         Validator::Any,
-        "The topic for records that a share group rejects or gives up; empty for none.",
+        "The topic for records that a share group rejects or that reach the delivery limit; empty for none.",
     ),
     define(
         "share.assignment.interval.ms",
@@ -79,7 +79,7 @@ pub static GROUP_CONFIGS: &[ConfigDefinition] = &[
         ConfigType::Int,
         "5",
         Validator::AtLeast(1),
-        "Deliveries after which a share group gives up a record.",
+        "Maximum number of delivery attempts for a record in a share group.",
     ),
     define(
         "share.delivery.delay.ms",
@@ -142,7 +142,7 @@ pub static GROUP_CONFIGS: &[ConfigDefinition] = &[
         ConfigType::Int,
         "900000",
         Validator::AtLeast(0),
-        "Limit of the doubling of share.retry.backoff.ms.",
+        "Maximum delay of the exponential backoff that starts at share.retry.backoff.ms.",
     ),
     define(
         "share.retry.backoff.ms",

@@ -14,7 +14,7 @@ use crate::ctl::{CtlError, GlobalArgs};
 
 const NOTES: &str = "\
 A cluster stops uploading and deleting when another one was restored from its backup, or when its disks are older than the bucket. \
-Run this on the cluster that is to go on. The other one is stopped in the same way, and can reclaim in turn for remote_quarantine_ms.";
+Run this on the cluster that should stay in service. The other one is stopped in the same way, and can reclaim in turn for remote_quarantine_ms.";
 
 /// Options of `cluster reclaim`.
 #[derive(Debug, Args)]

@@ -168,12 +168,12 @@ fn follow(global: &GlobalArgs) -> Result<(), CtlError> {
             Ok(None) => return Ok(()),
             Ok(Some(progress)) => progress,
             Err(CtlError::Client(error)) if is_authorization_error(&error) => {
-                return Err(CtlError::Rejected("the restore goes on, but the restored ACLs do not allow this user to follow it; run 'brokerctl cluster --wait' as an administrator".to_owned()));
+                return Err(CtlError::Rejected("the restore continues, but the restored ACLs do not allow this user to follow it; run 'brokerctl cluster --wait' as an administrator".to_owned()));
             }
             Err(_) if last_response.elapsed().as_secs() < global.timeout => continue,
             Err(error) => {
                 return Err(CtlError::Rejected(format!(
-                    "{error}; the restore goes on, so run this command again"
+                    "{error}; the restore continues, so run this command again"
                 )));
             }
         };

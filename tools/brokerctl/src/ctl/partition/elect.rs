@@ -17,7 +17,8 @@ pub(crate) struct ElectArgs {
     /// Topic, optionally with partitions, such as orders:0,3 [default: all partitions]
     #[arg(value_name = "TOPIC[:PARTITIONS]")]
     topics: Vec<TopicSelector>,
-    /// Allow an out-of-sync replica to lead an offline partition; records that it lacks are lost
+    /// Allow an out-of-sync replica to lead an offline partition; records that it lacks are lost. Requires
+    /// a topic
     #[arg(long, requires = "topics")]
     unclean: bool,
 }

@@ -150,7 +150,7 @@ pub(crate) fn run(
     // A progress line would interfere with interactive input.
     let progress = Progress::new(args.file.is_some() || !std::io::stdin().is_terminal());
     let mut lines = LineReader::new(args, input);
-    let is_interactive = global.is_conversation && args.file.is_none() && !global.json;
+    let is_interactive = global.is_interactive && args.file.is_none() && !global.json;
     let outcome = produce_lines(args, &encoder, &mut writer, &mut lines, size, progress, is_interactive);
     // Records that precede an invalid line are still produced.
     let outcome = writer.flush().and(outcome);

@@ -22,7 +22,7 @@ pub(crate) enum QuorumCommand {
     Remove(RemoveArgs),
     /// Forget a controller-only node that was removed from the voters and shut down
     Unregister(RemoveArgs),
-    /// Rebuild the quorum from one stopped node, after a majority of the voters is lost for good
+    /// Rebuild the quorum from one stopped node, after a majority of the voters is permanently lost
     Recover(recover::RecoverArgs),
 }
 

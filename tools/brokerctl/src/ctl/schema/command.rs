@@ -169,7 +169,7 @@ impl SchemaArgs {
                 (_, Some("json")) => Format::Json,
                 _ => {
                     return Err(CtlError::Usage(
-                        "the file name does not tell the schema type; use --type".to_owned(),
+                        "cannot infer the schema type from the file name; use --type".to_owned(),
                     ));
                 }
             };
@@ -225,7 +225,7 @@ pub(crate) fn run(
         }
         SchemaCommand::Delete { subject, version, permanent, yes } => {
             if *permanent
-                && global.is_conversation
+                && global.is_interactive
                 && !yes
                 && !prompt::confirm(
                     input,

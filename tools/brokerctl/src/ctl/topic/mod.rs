@@ -125,7 +125,7 @@ pub(crate) fn run(
             if names.is_empty() {
                 return Ok(());
             }
-            if global.is_conversation
+            if global.is_interactive
                 && !yes
                 && !prompt::confirm(input, &change::delete_prompt(&mut client, &names)?)?
             {

@@ -85,8 +85,8 @@ impl LockState {
         }
     }
 
-    pub(super) fn on_event(&mut self, on_event: &Event<'_>) {
-        if matches!(self, LockState::AwaitEvent) && on_event.path == LOCK {
+    pub(super) fn on_event(&mut self, event: &Event<'_>) {
+        if matches!(self, LockState::AwaitEvent) && event.path == LOCK {
             *self = LockState::ListQueue;
         }
     }

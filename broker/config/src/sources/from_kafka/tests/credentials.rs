@@ -132,7 +132,7 @@ fn an_unknown_module_or_a_missing_section_stops_a_first_start() {
         assert!(error_text(with_jaas(sasl, jaas, "")).contains(expected));
         let loaded = with_jaas(&format!("{sasl}\nlog.dirs={}", used.path().display()), jaas, "").unwrap();
         assert_eq!(notes(&loaded).matches(expected).count(), 1);
-        assert!(loaded.merged.config.of_listeners.is_empty());
+        assert!(loaded.merged.config.listener_overrides.is_empty());
         assert!(with_jaas("listeners=PLAINTEXT://:1", jaas, "").is_ok());
         let inline = format!(
             "{sasl}\nsasl.enabled.mechanisms=PLAIN\nlistener.name.sasl_plaintext.plain.sasl.jaas.config={PLAIN} user_a=b;"
