@@ -315,6 +315,7 @@ pub(super) fn update_followers(
     now_ms: MonotonicMs,
     effects: &mut Vec<Effect>,
 ) {
+    (leader.replacement_replicas, leader.awaits_verification) = (state.replacement_replicas.clone(), false);
     leader.followers.retain(|progress| state.replica(progress.broker.id).is_some());
     for replica in state.replicas.iter().filter(|replica| replica.id != config.broker_id) {
         match leader.follower_mut(replica.id) {
@@ -344,7 +345,7 @@ fn with_epochs(members: &[BrokerId], followers: &[Progress], config: &ReplicaCon
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::testing::leader;
+    use crate::testing::{leader, leader_state};
 
     #[test]
     fn a_slow_replica_rejoins_immediately_only_below_min_isr() {
@@ -358,5 +359,22 @@ mod tests {
             replica.on_reply(BrokerId(2), &reply, MonotonicMs(1), &mut Vec::new());
             assert_eq!(replica.has_pending_isr_change(), is_proposed);
         }
+    }
+
+    #[test]
+    fn a_reassignment_that_starts_within_a_leader_epoch_waits_for_chunk_verification() {
+        let mut replica = leader(&[(2, 10)], &[1, 2]);
+        let state = PartitionState {
+            partition_epoch: 2,
+            replacement_replicas: vec![BrokerId(3)],
+            ..leader_state(&[2, 3], &[1, 2])
+        };
+        replica.on_state_changed(&state, MonotonicMs(1), &mut Vec::new());
+        let body = ReplyBody::Durable { end: Offset(10) };
+        let reply = Reply { broker_epoch: 1, leader_epoch: LeaderEpoch(1), body };
+        replica.on_reply(BrokerId(3), &reply, MonotonicMs(1), &mut Vec::new());
+        assert!(replica.awaits_verification() && !replica.has_pending_isr_change());
+        replica.on_chunks_verified(MonotonicMs(2), &mut Vec::new());
+        assert!(replica.has_pending_isr_change());
     }
 }

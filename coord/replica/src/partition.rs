@@ -214,8 +214,6 @@ impl Replica {
             if let State::Leader(leader) = &mut self.state
                 && is_same
             {
-                (leader.replacement_replicas, leader.awaits_verification) =
-                    (state.replacement_replicas.clone(), false);
                 update_followers(leader, state, &self.config, self.log.end(), now_ms, effects);
                 self.maybe_alter_isr(now_ms, effects);
             }

@@ -27,20 +27,8 @@ pub(super) fn leader(followers: &[(i32, i64)], in_sync: &[i32]) -> Replica {
     let mut log = LogPositions::recovered(Offset(0), Offset(0), Vec::new());
     log.append(BatchSpan { leader_epoch: LeaderEpoch(0), base_offset: Offset(0), end_offset: Offset(10) });
     let mut replica = Replica::new(config(LEADER), log);
-    let broker = |id| ReplicaBroker { id: BrokerId(id), broker_epoch: 1, is_active: true };
-    let state = PartitionState {
-        leader: LEADER,
-        leader_epoch: LeaderEpoch(1),
-        partition_epoch: 1,
-        replicas: [1].into_iter().chain(followers.iter().map(|(id, _)| *id)).map(broker).collect(),
-        in_sync_replicas: in_sync.iter().map(|id| BrokerId(*id)).collect(),
-        min_insync_replicas: 1,
-        eligible_leader_replicas: Vec::new(),
-        last_unclean_epoch: LeaderEpoch::UNKNOWN,
-        is_adding_compacted: false,
-        replacement_replicas: Vec::new(),
-        may_have_missed_states: false,
-    };
+    let ids: Vec<i32> = followers.iter().map(|(id, _)| *id).collect();
+    let state = leader_state(&ids, in_sync);
     let mut effects = Vec::new();
     replica.on_state_changed(&state, MonotonicMs::default(), &mut effects);
     for (id, end) in followers {
@@ -49,4 +37,22 @@ pub(super) fn leader(followers: &[(i32, i64)], in_sync: &[i32]) -> Replica {
         replica.on_reply(BrokerId(*id), &reply, MonotonicMs::default(), &mut effects);
     }
     replica
+}
+
+/// The state with which [`leader`] starts.
+pub(super) fn leader_state(followers: &[i32], in_sync: &[i32]) -> PartitionState {
+    let broker = |id| ReplicaBroker { id: BrokerId(id), broker_epoch: 1, is_active: true };
+    PartitionState {
+        leader: LEADER,
+        leader_epoch: LeaderEpoch(1),
+        partition_epoch: 1,
+        replicas: [1].into_iter().chain(followers.iter().copied()).map(broker).collect(),
+        in_sync_replicas: in_sync.iter().map(|id| BrokerId(*id)).collect(),
+        min_insync_replicas: 1,
+        eligible_leader_replicas: Vec::new(),
+        last_unclean_epoch: LeaderEpoch::UNKNOWN,
+        is_adding_compacted: false,
+        replacement_replicas: Vec::new(),
+        may_have_missed_states: false,
+    }
 }
