@@ -38,7 +38,7 @@ pub(super) async fn existing_cluster<H: ControllerHost>(shard: &Rc<H>, voters: &
     let query = async |voter: BrokerId| loop {
         match shard.fetch_peer_info(voter).await {
             // The voter is still starting.
-            Err(LinkError::RejectedLocally(_)) => shard.sleep(RETRY_BACKOFF).await,
+            Err(error) if error.is_not_served() => shard.sleep(RETRY_BACKOFF).await,
             result => return result.ok().map(|peer_info| peer_info.cluster_id),
         }
     };

@@ -43,6 +43,11 @@ pub enum LinkError {
 }
 
 impl LinkError {
+    /// Whether the peer runs, but does not accept links of this purpose, as during its startup.
+    pub fn is_not_served(&self) -> bool {
+        matches!(self, LinkError::RejectedByPeer(HandshakeVerdict::NotServed))
+    }
+
     /// Whether the peer closed or reset the connection.
     pub(super) fn is_disconnect(&self) -> bool {
         use io::ErrorKind::{BrokenPipe, ConnectionAborted, ConnectionReset, NotConnected, UnexpectedEof};

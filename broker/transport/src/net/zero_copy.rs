@@ -269,8 +269,9 @@ mod tests {
         let (mut sends, counters) = (sends(ZeroCopy::Always, 0), ZeroCopyCounters::default());
         // Injected, because whether a test can provoke the error depends on `net.core.optmem_max`.
         let result = Err(io::Error::from_raw_os_error(libc::ENOBUFS));
-        let sent =
-            sends.track_or_copy(result, &socket, segments.iter(), 50_000, &counters).expect("the fallback succeeds");
+        let sent = sends
+            .track_or_copy(result, &socket, segments.iter(), 50_000, &counters)
+            .expect("the fallback succeeds");
         assert_eq!(sent, Some(50_000));
         assert!(sends.is_idle() && counters.sends.get() == 0, "no notification is pending");
         assert!(segments.iter().all(Bytes::is_unique));
