@@ -128,7 +128,8 @@ mod tests {
         for requirements in
             [TWO_SHARDS, DescriptorRequirements { shards: 64, is_in_cluster: true, ..TWO_SHARDS }]
         {
-            let needed = DescriptorBudget::allocate(100, requirements).expect_err("the limit is too low").minimum;
+            let needed =
+                DescriptorBudget::allocate(100, requirements).expect_err("the limit is too low").minimum;
             assert!(
                 DescriptorBudget::allocate(needed, requirements)
                     .is_ok_and(|budget| budget.clients >= CLIENTS_MIN)

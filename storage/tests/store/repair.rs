@@ -459,7 +459,7 @@ fn retention_does_not_trust_a_damaged_time_index() {
     let log = run.log(&specs[0]);
     let report = run.pool.run_until(run.store.enforce_retention(storage::ValidatedWallClockMs(NOW))).unwrap();
     assert_eq!((report.deleted_segments, log.offsets().log_start_offset), (0, Offset::ZERO));
-    run.pool.run_until(run.store.enforce_retention(storage::ProvenWallClockMs(NOW + 2_000))).unwrap();
+    run.pool.run_until(run.store.enforce_retention(storage::ValidatedWallClockMs(NOW + 2_000))).unwrap();
     assert!(log.offsets().log_start_offset > Offset::ZERO, "the records expire by their own timestamps");
 }
 

@@ -30,7 +30,8 @@ impl Config {
     /// Fails if a value still contains the redaction marker of `--print-config`.
     pub(super) fn check_no_hidden_credentials(&self) -> Result<(), String> {
         let values = SETTINGS.iter().filter_map(|setting| Some((setting.name, (setting.text)(self)?)));
-        let mut values = values.chain(self.listener_overrides.iter().map(|(name, value)| (&**name, value.clone())));
+        let mut values =
+            values.chain(self.listener_overrides.iter().map(|(name, value)| (&**name, value.clone())));
         // A fully redacted value is either a secret, which its type checks, or the name of a missing file.
         let is_hidden = |name: &str, value: &str| {
             value.contains(HIDDEN)

@@ -70,7 +70,8 @@ impl Config {
         let Listener { name, protocol, .. } = listener;
         let Ok(listener_config) = self.for_listener(name) else { return Vec::new() };
         let requests_certificates = listener_config.ssl_client_auth != ClientAuth::None;
-        let has_own_client_auth = self.listener_overrides.contains_key(&listener_key(name, "ssl_client_auth"));
+        let has_own_client_auth =
+            self.listener_overrides.contains_key(&listener_key(name, "ssl_client_auth"));
         let mut warnings = Vec::new();
         if !protocol.has_tls() && requests_certificates && has_own_client_auth {
             warnings.push(format!("listener {name}: ssl.client.auth has no effect with {}", protocol.name()));

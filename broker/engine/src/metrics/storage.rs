@@ -54,7 +54,11 @@ pub fn collect(shard: &str, stats: &StoreStats, appends_waiting: usize, samples:
             "Journal files that are kept instead of being copied to segments.",
             stats.retained_files as f64,
         ),
-        ("journal_retained_bytes", "Bytes of batches in retained journal files.", stats.undrained_bytes as f64),
+        (
+            "journal_retained_bytes",
+            "Bytes of batches in retained journal files.",
+            stats.undrained_bytes as f64,
+        ),
         ("appends_waiting", "Appends waiting for the flusher.", appends_waiting as f64),
         (
             "disk_low_space",

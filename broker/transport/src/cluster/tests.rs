@@ -305,7 +305,7 @@ fn a_wrong_cluster_node_or_purpose_is_rejected_with_its_verdict() {
             other => panic!("{:?}", other.err()),
         };
         assert_eq!(verdict(first.dial(&second, 3, Purpose::Replication).await), HandshakeVerdict::WrongNode);
-        assert_eq!(verdict(first.dial(&second, 2, Purpose::Quorum).await), HandshakeVerdict::NotServed);
+        assert!(first.dial(&second, 2, Purpose::Quorum).await.is_err_and(|error| error.is_not_served()));
         assert_eq!(verdict(first.dial(&first, 1, Purpose::Replication).await), HandshakeVerdict::WrongNode);
         first.cluster.set_cluster_id(Uuid::from_u128(1));
         assert!(first.dial(&second, 2, Purpose::Replication).await.is_ok(), "a nil cluster id matches any");
