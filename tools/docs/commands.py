@@ -6,6 +6,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from pages import Outcome, Page
+from patience import wait_until
 from programs import PROGRAMS, SMALL_BROKER, output, run
 
 from broker import Broker
@@ -106,8 +107,12 @@ def executed(page: Page) -> Iterator[Outcome]:
     broker = start_broker()
     try:
         # What the examples assume to exist.
-        if not re.search(r'topic create orders|"name": "orders"', "".join(page.blocks("sh"))):
-            output("brokerctl", "topic", "create", "orders")
+        examples = "".join(page.blocks("sh"))
+        needs_backup = re.search("log rebuild|cluster verify", examples)
+        if not re.search(r'topic create orders|"name": "orders"', examples):
+            output("brokerctl", "topic", "create", "orders", *(["--config", "remote.storage.enable=true"] if needs_backup else []))
+        if needs_backup:
+            wait_until("a restore point exists", lambda: run("brokerctl", "cluster", "verify").returncode == 0)
         Path(broker.folder, "server.properties").write_text("log.dirs=kafka-logs\n")
         Path(broker.folder, "broker.log").touch()
         for line in script:
