@@ -97,7 +97,7 @@ impl Template {
         u64::from(count) * (self.value_bytes + self.key_bytes()) as u64
     }
 
-    /// See [`super::Payload::write_records`].
+    /// See [`super::BatchGenerator::write_records`].
     pub(crate) fn write_records(
         &self,
         out: &mut [u8],

@@ -44,7 +44,7 @@ impl VariableSizeGenerator {
         varint_len(body as i64) + body
     }
 
-    /// See [`super::Payload::batch_capacity`].
+    /// See [`super::BatchGenerator::batch_capacity`].
     pub(crate) fn batch_capacity(&self, index: u64) -> u32 {
         let mut bytes = BATCH_HEADER_BYTES;
         let mut count = 0;
@@ -57,13 +57,13 @@ impl VariableSizeGenerator {
         }
     }
 
-    /// See [`super::Payload::max_batch_bytes`].
+    /// See [`super::BatchGenerator::max_batch_bytes`].
     pub(crate) fn max_batch_bytes(&self) -> usize {
         let body = body_len(0, self.key_bytes(), self.max_value_bytes);
         self.batch_bytes.max(BATCH_HEADER_BYTES + varint_len(body as i64) + body)
     }
 
-    /// See [`super::Payload::batch_size`].
+    /// See [`super::BatchGenerator::batch_size`].
     pub(crate) fn batch_size(&self, index: u64, count: u32) -> BatchSize {
         let mut batch_size = BatchSize { batch_bytes: BATCH_HEADER_BYTES, payload_bytes: 0 };
         for delta in 0..count {
@@ -74,7 +74,7 @@ impl VariableSizeGenerator {
         batch_size
     }
 
-    /// See [`super::Payload::write_records`].
+    /// See [`super::BatchGenerator::write_records`].
     pub(crate) fn write_records(
         &self,
         out: &mut [u8],

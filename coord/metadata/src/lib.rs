@@ -36,7 +36,7 @@ pub mod slots;
 pub mod snapshot;
 pub mod stats;
 
-pub use backup::{Backup, ActiveRestore};
+pub use backup::{ActiveRestore, Backup};
 pub use conflict::Conflict;
 pub use decide::{DecideContext, Decision};
 pub use entry::{decode_entry, encode_entry};

@@ -387,7 +387,12 @@ impl PartitionImage {
 
     /// Applies `change`, and derives the eligible leader replicas, the leader and the epochs. `excluded` is
     /// never elected.
-    fn apply_change(&self, change: Change, context: &TransitionContext<'_>, excluded: BrokerId) -> PartitionImage {
+    fn apply_change(
+        &self,
+        change: Change,
+        context: &TransitionContext<'_>,
+        excluded: BrokerId,
+    ) -> PartitionImage {
         let is_intact = |id: BrokerId| !change.damaged.contains(&id);
         let mut next = PartitionImage {
             damaged_replicas: change.replicas.iter().copied().filter(|id| !is_intact(*id)).collect(),

@@ -73,15 +73,15 @@ pub struct Report {
     pub error: Option<String>,
     /// The logs for which the step is complete.
     pub logs: Vec<Leadership>,
-    /// See [`Point::committing`](storage::remote::Point::committing).
+    /// See [`RestorePoint::committing`](storage::remote::RestorePoint::committing).
     pub committing: Vec<ProducerId>,
     /// The packs that contain the logs.
     pub packs: Vec<PackId>,
-    /// See [`Point::discarded`](storage::remote::Point::discarded).
+    /// See [`RestorePoint::discarded`](storage::remote::RestorePoint::discarded).
     pub discarded: Vec<storage::remote::DiscardedGeneration>,
     /// Whether clients have stored znodes. Set only by the shard that hosts the tree.
     pub has_znodes: Option<bool>,
-    /// See [`Point::topic_defaults`](storage::remote::Point::topic_defaults).
+    /// See [`RestorePoint::topic_defaults`](storage::remote::RestorePoint::topic_defaults).
     pub topic_defaults: Vec<String>,
     /// A sample encrypted with the broker's key, if it has one.
     pub key_sample: Option<bytes::Bytes>,

@@ -7,7 +7,7 @@ use crate::{Client, ClientError, RETRY_BACKOFF, Topic, Transport};
 const AUTO_CREATION_ATTEMPTS: u32 = 10;
 
 impl<T: Transport> Client<T> {
-    /// Like [`Client::change_topic`], but waits briefly while a broker auto-creates the topic.
+    /// Like [`Client::topic`], but waits briefly while a broker auto-creates the topic.
     pub async fn auto_created_topic(&self, name: &str, auto_create: bool) -> Result<Topic, ClientError> {
         for _ in 1..AUTO_CREATION_ATTEMPTS {
             match self.topic(name, auto_create).await {

@@ -16,9 +16,9 @@ use crate::{Offset, TopicIdPartition, wire_struct};
 /// Identifies a pack and locates its index.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct PackId {
-    /// See [`PointId::owner`](super::PointId::owner).
+    /// See [`PointId::owner`](super::RestorePointId::owner).
     pub owner: u64,
-    /// See [`PointId::sequence`](super::PointId::sequence).
+    /// See [`PointId::sequence`](super::RestorePointId::sequence).
     pub sequence: u64,
     /// A random value that makes the name unique.
     pub nonce: u64,

@@ -271,5 +271,5 @@ fn memory_bytes(value: &Value) -> usize {
     }
 }
 
-/// Hashes of the parts of a schema's [identity](crate::Parsed::identity).
+/// Hashes of the parts of a schema's [identity](crate::ParsedSchema::identity).
 pub type Fingerprint = [[u8; 16]; 3];
