@@ -46,7 +46,7 @@ use crate::net::{ConnectionLimits, Net, Services, accept};
 use crate::security::jwks::JwksCache;
 use crate::security::tls::ListenerTls;
 use crate::shard::event::{Event, Phase};
-use crate::shard::http::HttpLink;
+use crate::shard::http::HttpShared;
 use crate::shard::quotas::ClientQuotas;
 use crate::shard::{Replication, Shard};
 use crate::zookeeper::{self, relay};
@@ -67,7 +67,7 @@ pub struct ShardTask {
     /// The queue of the metrics that clients push.
     pub client_metrics: Arc<Collector>,
     /// The link to the HTTP threads.
-    pub http: Arc<HttpLink>,
+    pub http: Arc<HttpShared>,
     /// One socket for each listener.
     pub kafka: Vec<TcpListener>,
     /// The socket for other nodes. A standalone node has none.

@@ -29,7 +29,7 @@ use broker_server::security::tls::ListenerTls;
 use broker_server::security::{self};
 use broker_server::shard::Shard;
 use broker_server::shard::event::{Event, Phase};
-use broker_server::shard::http::HttpLink;
+use broker_server::shard::http::HttpShared;
 use broker_server::task::{Hook, ShardTask};
 use broker_server::zookeeper;
 use broker_transport::cluster;
@@ -285,7 +285,7 @@ impl Broker {
         let mesh_builders = mesh(&info.progress_signals);
         let (client_metrics, client_metrics_jobs) = Collector::new(&info.config);
         let (http, registry_jobs) =
-            HttpLink::new(info.config.http_listener().map_err(Error::other)?, &sockets.listener_tls);
+            HttpShared::new(info.config.http_listener().map_err(Error::other)?, &sockets.listener_tls);
         // HTTP starts before the shards, so that an operator can monitor a long recovery.
         let admin = Arc::new(Admin::new(
             Arc::clone(&info),

@@ -38,7 +38,7 @@ impl Replica {
         }
         let is_unverified = self.is_unverified(verified_end);
         let is_replaced = self.may_lack_tombstones && !readded_replica::is_complete(&self.log, append)
-            || is_unverified && self.reaches_deleted(append);
+            || is_unverified && self.probes_before_first_record(append);
         let log_match = if is_replaced {
             replace_log(append, batches)
         } else {

@@ -31,7 +31,7 @@ impl Replica {
 
     /// Whether the search for the last common record has reached offsets below the log's first record, which
     /// were deleted or compacted.
-    pub(super) fn reaches_deleted(&self, append: &Append) -> bool {
+    pub(super) fn probes_before_first_record(&self, append: &Append) -> bool {
         let first = self.log.first_epoch_start();
         first > Offset::ZERO && append.previous_end <= first
     }

@@ -123,7 +123,7 @@ impl<D: Disk> ShardStore<D> {
         }
         assert!(self.partition(&id).is_none() && !shared.flags.migrating.get(), "{id} cannot be adopted");
         self.all_durable().await?;
-        // No checkpoint may be rewritten until the log is in the table.
+        // Prevents a rewrite of the checkpoint file, which would omit this log until `publish_log`.
         let _lock = shared.maintenance.lock().await;
         let index = shared.reserve_log_index();
         let log = Rc::new(LogInner::new(shared, spec, index));

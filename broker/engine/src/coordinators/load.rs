@@ -63,7 +63,7 @@ pub struct LoadReport {
 }
 
 /// Spawns a task that loads the partitions sequentially. A failure is logged, and leaves its partition
-/// without a coordinator.
+/// without a coordinator; retriable failures are retried in the background.
 pub(crate) fn spawn<H: CoordinatorHost<C>, C: Coordinator>(
     host: &Rc<H>,
     partitions: Vec<Rc<Partition<H, C>>>,

@@ -30,8 +30,8 @@ const LOGGER: &str = "broker::cluster::asking";
 const VERSION: u8 = 1;
 const REQUEST_HEADER_BYTES: usize = 9;
 const CORRELATION_BYTES: usize = 8;
-/// The response size from which the receiver yields, so that the caller can charge or drop the response.
-/// Otherwise a fast link could exhaust memory.
+/// The receiver yields after a response of at least this size, so that the caller can charge it to a memory
+/// budget or drop it. Otherwise a fast link could exhaust memory.
 const LARGE_RESPONSE_BYTES: usize = 64 << 10;
 
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);

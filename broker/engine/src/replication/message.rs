@@ -57,7 +57,8 @@ pub struct PartitionAppends {
     pub consumer_start_offset: Offset,
     /// Complete record batches, concatenated.
     pub batches: Bytes,
-    /// The initial state for a replica of a tiered log that restarts with this message.
+    /// The initial state for a tiered log, if this message makes the follower truncate it fully and start at
+    /// a new offset.
     pub seed: Option<Box<Seed>>,
 }
 

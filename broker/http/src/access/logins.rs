@@ -10,7 +10,7 @@ use broker_runtime::mesh::MeshHandle;
 use broker_runtime::{RecentMap, random_bits};
 use broker_server::access::http::{AuthenticatedUser, HttpCredential, Policy, authenticate, has_expired};
 use broker_server::shard::Shard;
-use broker_server::shard::http::HttpLink;
+use broker_server::shard::http::HttpShared;
 use coord::security::{Principal, ScramCredential};
 use futures::FutureExt;
 use hyper::header;
@@ -74,7 +74,7 @@ impl Login {
 /// Verifies credentials, and keeps the console's sessions.
 pub struct Logins {
     shards: MeshHandle<Shard>,
-    link: Arc<HttpLink>,
+    link: Arc<HttpShared>,
     policy: Mutex<Option<(u64, Arc<Policy>)>>,
     secret: String,
     verified: Cache,
@@ -99,7 +99,7 @@ fn parse_basic_auth(authorization: &str) -> Option<HttpCredential> {
 }
 
 impl Logins {
-    pub(crate) fn new(shards: MeshHandle<Shard>, link: Arc<HttpLink>) -> Logins {
+    pub(crate) fn new(shards: MeshHandle<Shard>, link: Arc<HttpShared>) -> Logins {
         let (policy, verified, sessions) = Default::default();
         Logins { shards, link, policy, secret: random_token(), verified, sessions }
     }

@@ -11,7 +11,7 @@ use broker_runtime::mesh::MeshHandle;
 use broker_server::client_metrics::Collector;
 use broker_server::security::Session;
 use broker_server::shard::Shard;
-use broker_server::shard::http::HttpLink;
+use broker_server::shard::http::HttpShared;
 
 use crate::access::{Caller, Logins, Port, Throttles};
 use crate::limits;
@@ -36,7 +36,7 @@ pub struct Admin {
     /// The host names of this node, in lower case.
     pub(crate) own_names: Vec<String>,
     /// The state that the shards share with the HTTP threads.
-    pub link: Arc<HttpLink>,
+    pub link: Arc<HttpShared>,
     /// Checks credentials, and keeps sessions.
     pub logins: Logins,
     /// Applies quotas.
@@ -58,7 +58,7 @@ impl Admin {
         broker: Arc<BrokerInfo>,
         shards: MeshHandle<Shard>,
         client_metrics: Arc<Collector>,
-        link: Arc<HttpLink>,
+        link: Arc<HttpShared>,
     ) -> Admin {
         limits::set_memory(broker.shard_memory_bytes * broker.shard_count() as u64);
         link.memory_bytes.get_or_init(|| limits::used_bytes);

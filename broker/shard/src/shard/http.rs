@@ -48,8 +48,8 @@ pub enum RegistryJob {
 
 pub type RegistryJobs = mpsc::UnboundedReceiver<RegistryJob>;
 
-/// The interface between the shards and the HTTP threads, which all of them share.
-pub struct HttpLink {
+/// The state shared by all shards and HTTP threads.
+pub struct HttpShared {
     /// The limits that the registry and the proxy share with the Kafka listeners.
     pub per_ip: std::sync::OnceLock<Arc<crate::net::per_ip::PerIpLimits>>,
     /// Returns the used bytes of the HTTP memory budget. The caches shrink by that amount.
@@ -61,13 +61,13 @@ pub struct HttpLink {
     jobs: mpsc::UnboundedSender<RegistryJob>,
 }
 
-impl HttpLink {
+impl HttpShared {
     /// `listener_tls` is indexed by listener.
-    pub fn new(listener: usize, listener_tls: &[Option<ListenerTls>]) -> (Arc<HttpLink>, RegistryJobs) {
+    pub fn new(listener: usize, listener_tls: &[Option<ListenerTls>]) -> (Arc<HttpShared>, RegistryJobs) {
         let (jobs, receiver) = mpsc::unbounded_channel();
         let tls = Mutex::new(listener_tls[listener].as_ref().map(|tls| Arc::clone(&tls.config)));
         (
-            Arc::new(HttpLink {
+            Arc::new(HttpShared {
                 per_ip: Default::default(),
                 memory_bytes: Default::default(),
                 listener,

@@ -49,7 +49,7 @@ pub struct Shard {
     /// Receives the metrics that clients push; shared by all shards.
     pub client_metrics: Arc<Collector>,
     /// The interface to the HTTP layer; shared by all shards.
-    pub http: Arc<super::http::HttpLink>,
+    pub http: Arc<super::http::HttpShared>,
     /// The schema log's writer, and the state of schema validation.
     pub schemas: super::http::ShardSchemas,
     /// The metrics that clients are requested to push.

@@ -11,7 +11,7 @@
 //! - [`quotas`]: client quotas;
 //! - [`rate`]: usage rates and throttle times;
 //! - [`sasl`]: the server side of a SCRAM exchange;
-//! - `subnet`: the hosts of ACLs;
+//! - `subnet`: CIDR subnets in the host field of ACLs;
 //! - [`tokens`]: delegation tokens.
 
 pub mod acl;

@@ -1,4 +1,4 @@
-//! IP subnets in CIDR notation, as the hosts of ACLs.
+//! IP subnets in CIDR notation, for the host field of ACLs.
 
 use std::net::IpAddr;
 

@@ -21,7 +21,8 @@ pub(crate) struct Waiter {
 pub struct ClassicProtocol {
     /// For consumers, the name of an assignor.
     pub name: Rc<str>,
-    /// The member's protocol metadata (for consumers, the subscription), opaque to the coordinator.
+    /// The member's protocol metadata. For consumers it is the subscription, from which the coordinator reads
+    /// the subscribed topics.
     pub metadata: Bytes,
 }
 

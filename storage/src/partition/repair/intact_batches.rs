@@ -97,7 +97,8 @@ impl<'a, D: Disk> IntactBatches<'a, D> {
         self.next_throttled(&async |_| ()).await
     }
 
-    /// Like `next`, but awaits `throttle` with the size of each read.
+    /// Like `next`, but awaits `throttle` with the size of each sequential read. The search for the next
+    /// batch after damage is not throttled.
     pub(crate) async fn next_throttled(
         &mut self,
         throttle: &impl AsyncFn(usize),
@@ -165,8 +166,8 @@ impl<'a, D: Disk> IntactBatches<'a, D> {
         Ok(may_allocate(file, position, size).await?.then_some(size))
     }
 
-    /// Reads from `position`, including at least the whole batch there, if any. An extended read also covers
-    /// the next header.
+    /// Reads from `position`, including at least the whole batch there, if any. If that batch takes several
+    /// reads, the next batch's header is included too.
     async fn read_batches(
         &self,
         position: u64,

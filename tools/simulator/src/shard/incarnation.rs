@@ -1,4 +1,4 @@
-//! The tasks of one incarnation of a shard. They run on an executor that the world's events drive.
+//! The tasks of one incarnation of a shard. They run on an executor driven by the simulator's event loop.
 
 use std::cell::Cell;
 use std::path::Path;

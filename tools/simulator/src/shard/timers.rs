@@ -1,4 +1,4 @@
-//! Timers in virtual time, which the world's events fire, and the latency of disk operations.
+//! Timers in virtual time, driven by the simulator's event loop, and the latency of disk operations.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;

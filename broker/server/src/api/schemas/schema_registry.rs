@@ -1,5 +1,5 @@
-//! SchemaRegistry (key 20041): a request to the registry's REST API, with the connection's user. It needs no
-//! HTTP port.
+//! SchemaRegistry (key 20041): a request to the registry's REST API, authorized as the connection's
+//! principal. It needs no HTTP port.
 
 use std::sync::Arc;
 
