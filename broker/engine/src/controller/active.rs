@@ -13,7 +13,7 @@ use std::cell::RefCell;
 use std::rc::{Rc, Weak};
 
 use coord::CoordError;
-use coord::metadata::decide::{ClusterView, place_added_replicas};
+use coord::metadata::decide::{ClusterView, current_defaults, place_added_replicas};
 use coord::metadata::lineage::Tenure;
 use coord::metadata::{BrokerSessions, DecideContext, Decision, MetadataImage, MetadataRecord, encode_entry};
 use coord::quorum::LogPosition;
@@ -150,7 +150,8 @@ impl<H: ControllerHost> Controller<H> {
         let shard = self.shard();
         let planted = shard.controller_config().planted;
         self.commit(move |image: &MetadataImage, _: &mut DecideContext<'_>| {
-            shard.with_topic_defaults(|defaults| decide(ClusterView { image, defaults, planted }))
+            let defaults = shard.with_topic_defaults(|applied| current_defaults(applied, image));
+            decide(ClusterView { image, defaults: &defaults, planted })
         })
     }
 

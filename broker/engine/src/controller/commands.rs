@@ -16,7 +16,7 @@ use coord::metadata::decide::{
     alter_quotas as decide_alter_quotas, alter_replica_configs as decide_alter_configs,
     alter_token as decide_alter_token, check_reassignment, create_acls as decide_create_acls,
     create_partitions as decide_create_partitions, create_token as decide_create_token,
-    create_topics as decide_create_topics, delete_acls as decide_delete_acls,
+    create_topics as decide_create_topics, current_defaults, delete_acls as decide_delete_acls,
     delete_topics as decide_delete_topics, elect_leaders as decide_elect_leaders,
     reassign_partitions as decide_reassign_partitions, set_replica_directory as decide_replica_directory,
     unregister_broker as decide_unregister_broker, update_features as decide_update_features,
@@ -77,9 +77,12 @@ pub async fn submit_with_view<H: ControllerHost, R: Send + 'static>(
     shard: &Rc<H>,
     decide: impl FnOnce(ClusterView<'_>) -> Result<Decision<R>, CoordError> + Send + 'static,
 ) -> Result<R, ControllerError> {
-    let defaults = shard.with_topic_defaults(Clone::clone);
+    let applied = shard.with_topic_defaults(Clone::clone);
     let planted = shard.controller_config().planted;
-    submit(shard, move |image, _| decide(ClusterView { image, defaults: &defaults, planted })).await
+    submit(shard, move |image, _| {
+        decide(ClusterView { image, defaults: &current_defaults(&applied, image), planted })
+    })
+    .await
 }
 
 /// Waits until all shards of this node have applied the entry at `index`.

@@ -461,3 +461,20 @@ fn a_move_to_a_broker_that_has_been_unregistered_is_canceled() {
     cluster.image.replay(&MetadataRecord::UnregisterBroker { broker_id: BROKERS[3], broker_epoch }).unwrap();
     assert_eq!(cluster.run(|view| Ok(cancel_moves(view, &BTreeSet::new()))), Ok(1));
 }
+
+#[test]
+fn a_cluster_wide_min_isr_takes_effect_before_the_node_applies_it() {
+    let mut image = MetadataImage::new();
+    let applied = TopicDefaults::default().with_cluster_min_insync_replicas(Some("2"));
+    for (value, expected) in [(Some("3"), 3), (None, 1)] {
+        let record = MetadataRecord::ResourceConfig {
+            resource_type: ConfigResourceType::Broker,
+            resource_name: ALL_BROKERS.to_owned(),
+            config: "min.insync.replicas".to_owned(),
+            value: value.map(str::to_owned),
+        };
+        image.replay_all(&[record]).unwrap();
+        let defaults = current_defaults(&applied, &image);
+        assert_eq!(replication_config(&BTreeMap::new(), &defaults).min_insync_replicas, expected);
+    }
+}
