@@ -21,9 +21,10 @@ pub(super) struct Leader {
     /// The offset below which records are in tiered storage, so that a new replica need not copy them
     /// (KIP-1023).
     pub(super) tiered_end: Offset,
-    /// See [`PartitionState::replacement_replicas`](super::PartitionState::replacement_replicas). Empty once
-    /// the remote chunks are verified.
+    /// See [`PartitionState::replacement_replicas`](super::PartitionState::replacement_replicas).
     pub(super) replacement_replicas: Vec<BrokerId>,
+    /// Whether the remote chunks have been verified since `replacement_replicas` last changed.
+    pub(super) has_verified_chunks: bool,
     /// Whether a replacement replica has caught up and is waiting for the remote chunks to be verified.
     pub(super) awaits_verification: bool,
 }

@@ -125,7 +125,7 @@ impl Replica {
     /// Reports that the remote copy of this leader's local records is intact.
     pub fn on_chunks_verified(&mut self, now_ms: MonotonicMs, effects: &mut Vec<Effect>) {
         if let State::Leader(leader) = &mut self.state {
-            (leader.replacement_replicas, leader.awaits_verification) = (Vec::new(), false);
+            (leader.has_verified_chunks, leader.awaits_verification) = (true, false);
             self.maybe_alter_isr(now_ms, effects);
         }
     }
@@ -256,7 +256,10 @@ impl Replica {
                 && lag_ms <= self.config.slow_replica_time_max_ms
                 && (is_under_min_isr || progress.may_rejoin(now_ms))
             {
-                match leader.replacement_replicas.contains(&id) {
+                // Below the minimum ISR, waiting would let a bucket outage block producers. The removed
+                // replica still keeps its records until their chunks are verified.
+                let may_wait = !leader.has_verified_chunks && !is_under_min_isr;
+                match may_wait && leader.replacement_replicas.contains(&id) {
                     true => leader.awaits_verification = true,
                     false => additions.push(id),
                 }
@@ -315,7 +318,11 @@ pub(super) fn update_followers(
     now_ms: MonotonicMs,
     effects: &mut Vec<Effect>,
 ) {
-    (leader.replacement_replicas, leader.awaits_verification) = (state.replacement_replicas.clone(), false);
+    if leader.replacement_replicas != state.replacement_replicas {
+        leader.replacement_replicas.clone_from(&state.replacement_replicas);
+        leader.has_verified_chunks = false;
+    }
+    leader.awaits_verification = false;
     leader.followers.retain(|progress| state.replica(progress.broker.id).is_some());
     for replica in state.replicas.iter().filter(|replica| replica.id != config.broker_id) {
         match leader.follower_mut(replica.id) {
@@ -361,20 +368,39 @@ mod tests {
         }
     }
 
-    #[test]
-    fn a_reassignment_that_starts_within_a_leader_epoch_waits_for_chunk_verification() {
-        let mut replica = leader(&[(2, 10)], &[1, 2]);
+    /// A leader whose reassignment to broker 3 started within its leader epoch. Broker 3 has caught up.
+    fn reassigned(in_sync: &[i32]) -> (Replica, PartitionState) {
+        let mut replica = leader(&[(2, 0)], in_sync);
         let state = PartitionState {
             partition_epoch: 2,
+            min_insync_replicas: 2,
             replacement_replicas: vec![BrokerId(3)],
-            ..leader_state(&[2, 3], &[1, 2])
+            ..leader_state(&[2, 3], in_sync)
         };
         replica.on_state_changed(&state, MonotonicMs(1), &mut Vec::new());
+        assert!(!replica.has_pending_isr_change());
         let body = ReplyBody::Durable { end: Offset(10) };
         let reply = Reply { broker_epoch: 1, leader_epoch: LeaderEpoch(1), body };
         replica.on_reply(BrokerId(3), &reply, MonotonicMs(1), &mut Vec::new());
+        (replica, state)
+    }
+
+    #[test]
+    fn a_replacement_replica_waits_for_one_chunk_verification() {
+        let (mut replica, state) = reassigned(&[1, 2]);
         assert!(replica.awaits_verification() && !replica.has_pending_isr_change());
         replica.on_chunks_verified(MonotonicMs(2), &mut Vec::new());
         assert!(replica.has_pending_isr_change());
+        replica.on_state_changed(
+            &PartitionState { partition_epoch: 3, ..state },
+            MonotonicMs(3),
+            &mut Vec::new(),
+        );
+        assert!(!replica.awaits_verification());
+    }
+
+    #[test]
+    fn a_replacement_replica_joins_without_verification_below_min_isr() {
+        assert!(reassigned(&[1]).0.has_pending_isr_change());
     }
 }

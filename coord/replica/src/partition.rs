@@ -276,6 +276,7 @@ impl Replica {
                 deleted_end: Offset::ZERO,
                 tiered_end: Offset::ZERO,
                 replacement_replicas: state.replacement_replicas.clone(),
+                has_verified_chunks: false,
                 awaits_verification: false,
                 followers: followers.map(progress).collect(),
                 isr: IsrState { committed: state.in_sync_replicas.clone(), pending: None },
