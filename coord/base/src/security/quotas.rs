@@ -1,6 +1,7 @@
 //! Per-broker client quotas for users, client ids and IP addresses (KIP-13, 124, 546, 599, 612).
 
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 
 use crate::error::CoordError;
 
@@ -52,7 +53,7 @@ impl QuotaEntity {
             if name.is_some_and(str::is_empty) {
                 return Err(invalid(format!("Empty {kind} not supported")));
             }
-            if kind == IP && name.is_some_and(|name| name.parse::<std::net::IpAddr>().is_err()) {
+            if kind == IP && name.is_some_and(|name| name.parse::<IpAddr>().is_err()) {
                 return Err(invalid(format!(
                     "{} is not a valid IP or resolvable host.",
                     name.unwrap_or_default()
@@ -156,16 +157,20 @@ impl Eq for QuotaValue {}
 
 /// The cluster's client quotas, by entity.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct Quotas(BTreeMap<QuotaEntity, BTreeMap<QuotaKey, QuotaValue>>);
+pub struct Quotas {
+    by_entity: BTreeMap<QuotaEntity, BTreeMap<QuotaKey, QuotaValue>>,
+    /// The connection rates, by canonical address and then by the operator's spelling of it.
+    by_address: BTreeMap<(IpAddr, String), QuotaValue>,
+}
 
 impl Quotas {
     /// All entities with their quotas.
     pub fn iter(&self) -> impl Iterator<Item = (&QuotaEntity, &BTreeMap<QuotaKey, QuotaValue>)> {
-        self.0.iter()
+        self.by_entity.iter()
     }
 
     pub fn is_empty(&self) -> bool {
-        self.0.is_empty()
+        self.by_entity.is_empty()
     }
 
     /// The name under which a principal's quotas are stored: its own, unless only an alias has quotas.
@@ -174,20 +179,32 @@ impl Quotas {
             return principal.name();
         }
         let has_quotas = |name: &&str| {
-            self.0.keys().any(|entity| matches!(&entity.user, Some(EntityName::Named(user)) if user == name))
+            self.by_entity
+                .keys()
+                .any(|entity| matches!(&entity.user, Some(EntityName::Named(user)) if user == name))
         };
         principal.names().find(has_quotas).unwrap_or(principal.name())
     }
 
     /// Sets a quota, or removes it.
     pub fn set(&mut self, entity: &QuotaEntity, key: QuotaKey, value: Option<QuotaValue>) {
+        if let Some(EntityName::Named(name)) = &entity.ip
+            && let Ok(address) = name.parse::<IpAddr>()
+            && key == QuotaKey::ConnectionCreationRate
+        {
+            let address = (address.to_canonical(), name.clone());
+            match value {
+                Some(value) => self.by_address.insert(address, value),
+                None => self.by_address.remove(&address),
+            };
+        }
         match value {
-            Some(value) => drop(self.0.entry(entity.clone()).or_default().insert(key, value)),
+            Some(value) => drop(self.by_entity.entry(entity.clone()).or_default().insert(key, value)),
             None => {
-                if let Some(by_key) = self.0.get_mut(entity) {
+                if let Some(by_key) = self.by_entity.get_mut(entity) {
                     by_key.remove(&key);
                     if by_key.is_empty() {
-                        self.0.remove(entity);
+                        self.by_entity.remove(entity);
                     }
                 }
             }
@@ -196,14 +213,14 @@ impl Quotas {
 
     /// The quota set on exactly this entity, ignoring defaults.
     pub fn get(&self, entity: &QuotaEntity, key: QuotaKey) -> Option<f64> {
-        Some(self.0.get(entity)?.get(&key)?.0)
+        Some(self.by_entity.get(entity)?.get(&key)?.0)
     }
 
     /// Resolves a client's quota, and the entity whose clients share it. The precedence is Kafka's: the user
     /// with the client id, with the default client id, and alone; the same three for the default user; the
     /// client id; the default client id.
     pub fn find(&self, user: &str, client_id: &str, key: QuotaKey) -> Option<(QuotaEntity, f64)> {
-        if self.0.is_empty() {
+        if self.by_entity.is_empty() {
             return None;
         }
         let named = |name: &str| Some(EntityName::Named(name.to_owned()));
@@ -230,20 +247,15 @@ impl Quotas {
     }
 
     /// The limit on new connections per second from an address.
-    pub fn connection_rate(&self, address: std::net::IpAddr) -> Option<f64> {
-        // Entities without a user and a client id sort first. An address is stored as the operator wrote it.
-        let by_ip = self.0.iter().map_while(|(entity, quotas)| Some((entity.ip.as_ref()?, quotas)));
-        let mut default = None;
-        for (name, quotas) in by_ip {
-            let rate = quotas.get(&QuotaKey::ConnectionCreationRate).map(|rate| rate.0);
-            let is_match = |ip: std::net::IpAddr| ip.to_canonical() == address.to_canonical();
-            match name {
-                EntityName::Named(name) if name.parse().is_ok_and(is_match) => return rate,
-                EntityName::Named(_) => {}
-                EntityName::Default => default = rate,
+    pub fn connection_rate(&self, address: IpAddr) -> Option<f64> {
+        let address = address.to_canonical();
+        match self.by_address.range((address, String::new())..).next() {
+            Some(((found, _), rate)) if *found == address => Some(rate.0),
+            _ => {
+                let default = QuotaEntity { ip: Some(EntityName::Default), ..QuotaEntity::default() };
+                self.get(&default, QuotaKey::ConnectionCreationRate)
             }
         }
-        default
     }
 }
 
