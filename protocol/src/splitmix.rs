@@ -1,6 +1,6 @@
 //! SplitMix64, a small pseudorandom generator for reproducible sequences. It is not cryptographically secure.
 //!
-//! The output must not change: the quorum's checksums and the simulator's seeds depend on it.
+//! The output must not change: shard placement, the quorum's checksums and the simulator's seeds depend on it.
 
 /// The increment of the state: 2^64 divided by the golden ratio.
 pub const GAMMA: u64 = 0x9e37_79b9_7f4a_7c15;
@@ -8,7 +8,12 @@ pub const GAMMA: u64 = 0x9e37_79b9_7f4a_7c15;
 /// Hashes `value`, so that adjacent inputs give unrelated outputs.
 #[inline]
 pub fn mix(value: u64) -> u64 {
-    let mut bits = value.wrapping_add(GAMMA);
+    finalize(value.wrapping_add(GAMMA))
+}
+
+/// The finalizer: every input bit changes every output bit with probability one half.
+#[inline]
+pub fn finalize(mut bits: u64) -> u64 {
     bits = (bits ^ (bits >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
     bits = (bits ^ (bits >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
     bits ^ (bits >> 31)

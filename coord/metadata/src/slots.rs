@@ -6,6 +6,7 @@
 mod assign;
 
 use coord_base::types::BrokerId;
+use protocol::splitmix::finalize;
 use storage::TopicIdPartition;
 
 pub(super) use assign::SlotAssigner;
@@ -41,15 +42,8 @@ pub fn shard_of(id: &TopicIdPartition, slots: Option<&Slots>, broker: BrokerId, 
 /// The shard of a partition without slots. This hash is part of the data format and must never change.
 fn hashed_shard(id: &TopicIdPartition, shards: usize) -> usize {
     let (high, low) = id.topic_id.as_u64_pair();
-    let hash = mix(mix(high ^ mix(low)).wrapping_add(id.partition.0 as u32 as u64));
+    let hash = finalize(finalize(high ^ finalize(low)).wrapping_add(id.partition.0 as u32 as u64));
     ((hash as u128 * shards as u128) >> 64) as usize
-}
-
-/// The finalizer of SplitMix64: every input bit changes every output bit with probability one half.
-fn mix(value: u64) -> u64 {
-    let value = (value ^ (value >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-    let value = (value ^ (value >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-    value ^ (value >> 31)
 }
 
 #[cfg(test)]

@@ -11,6 +11,7 @@ use coord::types::BrokerId;
 use protocol::ErrorCode;
 use protocol::partitioner::partition_of_group;
 use storage::PartitionId;
+use storage::TopicIdPartition;
 
 use super::host::TransactionHost;
 use crate::coordinators::location::locate_coordinator;
@@ -88,6 +89,6 @@ pub fn coordinator_of<H: TransactionHost>(host: &H, transactional_id: &str) -> O
     let topic = host.transactions().coordinators.topic()?;
     let partition = PartitionId(partition_of_group(transactional_id, topic.partition_count));
     let image = host.image();
-    let leader = image.topic_by_id(topic.id)?.partition(partition)?.leader;
+    let leader = image.partition(TopicIdPartition::new(topic.id, partition))?.leader;
     leader.is_some().then_some(leader)
 }

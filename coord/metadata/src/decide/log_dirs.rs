@@ -51,7 +51,7 @@ pub fn place_added_replicas(image: &MetadataImage, records: &mut [MetadataRecord
     let mut chooser = DirectoryChooser::default();
     for record in records {
         let MetadataRecord::PartitionChange { topic_id, partition, state } = record else { continue };
-        let Some(before) = image.topic_by_id(*topic_id).and_then(|topic| topic.partition(*partition)) else {
+        let Some(before) = image.partition(TopicIdPartition::new(*topic_id, *partition)) else {
             continue;
         };
         let added = state.replicas.iter().filter(|id| !before.replicas.contains(id));

@@ -15,6 +15,7 @@ use protocol::ErrorCode;
 use protocol::messages::find_coordinator::{Coordinator, FindCoordinatorRequest, FindCoordinatorResponse};
 use protocol::partitioner::partition_of_group;
 use storage::PartitionId;
+use storage::TopicIdPartition;
 
 use super::coordinator_topic;
 use crate::api::call::{Call, HandlerResult};
@@ -116,7 +117,7 @@ impl CoordinatorLookup<'_> {
             });
         };
         let partition = PartitionId(partition_of_group(key, topic.partition_count));
-        let found = image.topic_by_id(topic.id).and_then(|topic| topic.partition(partition));
+        let found = image.partition(TopicIdPartition::new(topic.id, partition));
         let leader = found.and_then(|partition| image.broker(partition.leader));
         let endpoint = leader.and_then(|broker| Some((broker.id, broker.endpoint(self.listener)?)));
         match endpoint {
