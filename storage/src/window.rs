@@ -13,7 +13,8 @@ use std::time::Duration;
 
 /// Each decision uses the median latency of this many commits of one shard.
 const SAMPLE_COMMITS: usize = 15;
-/// The maximum backoff, in samples per shard. It keeps failed attempts out of the p99.
+/// The maximum backoff, in samples per shard. It makes failed attempts to grow too rare to affect the p99
+/// commit latency.
 const BACKOFF_MAX: usize = 256;
 /// After this many samples, the baseline is measured again: the load may have become lighter.
 const BASELINE_SAMPLES_MAX: usize = 512;
@@ -137,8 +138,8 @@ mod tests {
         (0..shards).map(|_| Sampler::new(Arc::clone(&window))).collect()
     }
 
-    /// The sorted sizes during 20,000 commits of each shard. The shards' commits differ in latency, and some
-    /// stall.
+    /// The sorted window sizes during 20,000 commits of each shard. The shards' commits differ in latency,
+    /// and some stall.
     fn sizes(samplers: &mut [Sampler], parallelism: usize, has_demand: bool) -> Vec<usize> {
         let mut sizes = Vec::new();
         for commit in 0..20_000 {

@@ -160,8 +160,8 @@ pub trait Coordinator: Sized + 'static {
     /// An unsolicited message to another component.
     type Message: Send + 'static;
 
-    /// Applies a record that was just appended or is being loaded. This is the only code that changes
-    /// persistent state.
+    /// Applies a record that was just appended or is being loaded. Only the replay methods change persistent
+    /// state.
     fn replay(&mut self, record: &Self::Record<'_>);
 
     /// Like [`Coordinator::replay`], for a record of an open transaction. The record takes effect when

@@ -126,7 +126,8 @@ impl ast::Visitor for CaseFolding {
     }
 }
 
-/// The pattern with `\Q…\E` replaced by escapes, and with the ASCII classes of Java and RE2J.
+/// The pattern with `\Q…\E` replaced by escapes, and with `\w`, `\d` and their negations defined over ASCII,
+/// as in Java and RE2J.
 fn translate(pattern: &str) -> String {
     let mut translated = String::with_capacity(pattern.len());
     let mut rest = pattern;

@@ -77,8 +77,7 @@ impl Reserve {
     ///
     /// `usage` returns the size of the request's group, which is used to credit the principal for memory that
     /// the group has released. It may return `None` if it was already called for the same client request, and
-    /// is not called unless the pool would be at least half full. called while the pool is less than half
-    /// full.
+    /// is not called unless the pool would be at least half full.
     pub fn admits(
         &self,
         principal: Option<&Principal>,

@@ -4,7 +4,7 @@
 //! A node that has not followed a leader since its start cannot know that its disk is current, so its
 //! pre-vote is *unverified*. A candidate that needs such a vote, its own included, first waits for the
 //! responses of the other voters. If a voter rejects the candidate, the candidate yields the round, so that
-//! this voter can win. The wait and the number of yielded rounds are bounded, which preserves Raft's
+//! the rejecting voter can win. The wait and the number of yielded rounds are bounded, which preserves Raft's
 //! liveness.
 
 use std::collections::BTreeSet;
@@ -14,8 +14,8 @@ use raft::eraftpb::Message;
 /// Marks a granted pre-vote as unverified. Sent in `reject_hint`, which older releases ignore.
 pub(super) const UNVERIFIED: u64 = 1;
 
-/// The maximum number of rounds that a candidate yields. The other voter's election timeout expires at least
-/// once in that time.
+/// The maximum number of rounds that a candidate yields. The rejecting voter's election timeout expires at
+/// least once in that time.
 const YIELDED_ROUNDS_MAX: u32 = 3;
 
 /// The responses to this node's current request for pre-votes.

@@ -15,8 +15,8 @@ pub(super) struct Leader {
     pub(super) isr: IsrState,
     /// The log start offset that is sent to followers until they report it.
     pub(super) required_log_start: Offset,
-    /// The log start offset that followers need to join the ISR. It is lower in a tiered log, whose followers
-    /// may keep uploaded records.
+    /// The log start offset that followers need to join the ISR. It can be below `required_log_start` in a
+    /// tiered log, whose followers may keep uploaded records.
     pub(super) deleted_end: Offset,
     /// The offset below which records are in tiered storage, so that a new replica need not copy them
     /// (KIP-1023).
@@ -54,7 +54,8 @@ pub(super) struct Progress {
     pub(super) log_start: Offset,
     /// Incremented whenever probing restarts, so that rejections of earlier messages can be ignored.
     pub(super) round: u32,
-    /// The match point is not known yet, so only one message is sent at a time.
+    /// Whether the offset at which the logs match is still unknown, so that only one message is sent at a
+    /// time.
     pub(super) is_probing: bool,
     pub(super) is_probe_in_flight: bool,
     pub(super) high_watermark_sent: Offset,
@@ -63,7 +64,8 @@ pub(super) struct Progress {
     /// A time and the log end offset at that time. When the follower reaches the offset, `caught_up_ms`
     /// advances to the time.
     catch_up_target: Option<(MonotonicMs, Offset)>,
-    /// The earliest time at which a replica removed for lag may rejoin the ISR. Prevents flapping.
+    /// The earliest time at which a replica removed for lag may rejoin the ISR, unless the ISR is below
+    /// `min.insync.replicas`. Prevents flapping.
     earliest_rejoin_ms: MonotonicMs,
 }
 
@@ -147,7 +149,7 @@ impl Progress {
     }
 }
 
-/// The leader's view of a replica, for DescribeReplicaState and metrics.
+/// The leader's view of a follower, as returned by `Replica::followers`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ReplicaStatus {
     pub id: BrokerId,

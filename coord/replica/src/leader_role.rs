@@ -16,7 +16,7 @@ use super::state::PartitionState;
 pub struct NextMessage {
     /// The offset at which the message starts.
     pub from: Offset,
-    /// Whether the message probes for the match point.
+    /// Whether the message probes for the offset at which the logs match.
     pub is_probe: bool,
     /// Whether the log has batches at or after `from`.
     pub has_batches: bool,
@@ -108,8 +108,8 @@ impl Replica {
         }
     }
 
-    /// Lets followers that have none of this leader's log start at `tiered_end`, which must be a batch
-    /// boundary.
+    /// Sets the offset at which followers that have none of this leader's records begin to copy. It must be a
+    /// batch boundary.
     pub fn set_tiered_end(&mut self, tiered_end: Offset) {
         if let State::Leader(leader) = &mut self.state {
             leader.tiered_end = tiered_end.min(self.log.end());
@@ -256,8 +256,9 @@ impl Replica {
                 && lag_ms <= self.config.slow_replica_time_max_ms
                 && (is_under_min_isr || progress.may_rejoin(now_ms))
             {
-                // Below the minimum ISR, waiting would let a bucket outage block producers. The removed
-                // replica still keeps its records until their chunks are verified.
+                // Below the minimum ISR, waiting for chunk verification would let a bucket outage block
+                // producers. The replica being replaced still keeps its records until their chunks are
+                // verified.
                 let may_wait = !leader.has_verified_chunks && !is_under_min_isr;
                 match may_wait && leader.replacement_replicas.contains(&id) {
                     true => leader.awaits_verification = true,
@@ -278,7 +279,8 @@ impl Replica {
         leader.isr.pending = Some(PendingProposal { proposal, additions, sent_ms: now_ms });
     }
 
-    /// Advances the high watermark to the smallest durable end in the maximal ISR.
+    /// Advances the high watermark to the smallest durable end in the maximal ISR, unless the ISR is below
+    /// `min.insync.replicas`.
     pub(super) fn advance_high_watermark(&mut self, effects: &mut Vec<Effect>) {
         let State::Leader(leader) = &self.state else { return };
         if leader.isr.committed.len() < self.min_insync_replicas {

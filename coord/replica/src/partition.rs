@@ -201,7 +201,7 @@ impl Replica {
     }
 
     /// Applies a partition state from the controller. A stale state is ignored, but one with the current
-    /// epochs may still update the brokers.
+    /// epochs still updates the followers' broker epochs and whether they are active.
     pub fn on_state_changed(
         &mut self,
         state: &PartitionState,

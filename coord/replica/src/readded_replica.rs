@@ -8,8 +8,8 @@
 //!
 //! The log may also be the last copy, which an unclean election can use. It is therefore kept until a leader
 //! starts to replace it, at which point the caller quarantines it. If it already reaches the leader's log
-//! end, it is kept permanently. Until then the replica acknowledges nothing in the current leader epoch and
-//! broker epoch, so the leader cannot be adding it to the ISR.
+//! end, it is kept permanently. Until either is decided, the replica acknowledges nothing in the current
+//! leader epoch and broker epoch, so the leader cannot be adding it to the ISR.
 
 use coord_base::types::LeaderEpoch;
 

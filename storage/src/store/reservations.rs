@@ -147,7 +147,7 @@ impl Reservations {
         self.unused_bytes.get() / divisor
     }
 
-    /// The largest step that leaves a share for the other logs. A power of two.
+    /// The largest preallocation step that leaves a share for the other logs. A power of two.
     pub(crate) fn step_bytes_max(&self) -> u64 {
         let logs = self.by_log.borrow().len().max(1) as u64;
         1 << (self.fraction(STEPS_DIVISOR) / self.shards / logs).max(STEP_BYTES_MIN).ilog2()
@@ -178,8 +178,8 @@ impl Reservations {
         Some(self.hold_reservation(bytes))
     }
 
-    /// Keeps `bytes` that no longer belong to a segment or a spare file in the sum until the guard is
-    /// dropped.
+    /// Keeps `bytes` in the volume's sum until the guard is dropped, although they belong to no segment or
+    /// spare file.
     pub(crate) fn hold_reservation(&self, bytes: u64) -> InFlight<'_> {
         self.in_flight_bytes.update(|in_flight| in_flight + bytes);
         InFlight { reservations: self, bytes }

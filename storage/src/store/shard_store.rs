@@ -1,4 +1,4 @@
-//! [`ShardStore`]: startup, the partition table, and shutdown.
+//! [`ShardStore`]: startup, the creation and deletion of partitions, and shutdown.
 
 use std::{cell::RefCell, path::Path, rc::Rc};
 
@@ -195,8 +195,8 @@ impl<D: Disk> ShardStore<D> {
         checkpoint_log.set_covered(flushed.0);
         checkpoint_log.rewrite(&shared, false).await?;
         shared.retained.remove_orphaned_indexes().await?;
-        // A lost-journal marker may remain from a failed start, even after a loss of the checkpoints or a run
-        // of an older release.
+        // A failed start may have left the marker although no lost journal was detected now, if the
+        // checkpoints were lost or an older release has run since.
         if has_lost_journal || has_lost_checkpoints || format_version < FormatVersion::V2 {
             match disk.remove(&lost_marker).await {
                 Ok(()) => disk.sync_dir(&dir.join("journal")).await?,
@@ -342,7 +342,7 @@ impl<D: Disk> ShardStore<D> {
         let _lock = self.shared.maintenance.lock().await;
         let _write_guard = log.lock_writes().await;
         self.shared.retained.discard(*id, SegmentPosition::MIN..SegmentPosition::MAX);
-        // The partition may return on another shard, which would not sync this one's tombstones.
+        // The partition may be created again on another shard, which would not sync this shard's tombstones.
         self.shared.retained.try_sync_tombstones().await?;
         self.checkpoints.write_deleted(id).await?;
         remove_directory(&self.shared.disk, &log.directory(), id.topic_id).await?;
@@ -451,8 +451,8 @@ impl<D: Disk> ShardStore<D> {
     /// help.
     pub async fn wait_for_capacity(&self) {
         let shared = self.shared.clone();
-        // While some logs may still use the reserve, appends to the others wait too: the flusher frees
-        // capacity soon.
+        // While some logs may still use the `low_space_bytes` reserve, appends to the others wait too: the
+        // flusher frees capacity soon.
         shared
             .capacity_available
             .wait_until(|| shared.check_writable(true).is_err() || shared.has_capacity())
@@ -504,7 +504,7 @@ impl<D: Disk> ShardStore<D> {
 
     /// Stops accepting appends, waits until all are durable, flushes them, and writes the indexes and the
     /// clean shutdown record, which makes the next start fast. The loops of [`run`](ShardStore::run) must be
-    /// running, and terminate.
+    /// running; this call ends them.
     ///
     /// # Errors
     /// A disk error. Data that has not reached the segments is still in the journal.
@@ -542,7 +542,8 @@ impl<D: Disk> ShardStore<D> {
     /// Call it on every shard once all stores are open, first on shard 0, which does the work.
     ///
     /// # Errors
-    /// [`StorageError::Disk`]: the next start repeats the migration.
+    /// [`StorageError::Disk`]: the next start repeats the migration, unless the layout file was already
+    /// replaced.
     pub async fn finish_migration(&self) -> Result<(), StorageError> {
         let config = &self.shared.config;
         if !self.shared.flags.migrating.get() {
@@ -663,7 +664,7 @@ async fn adopt<D: Disk>(log: &Rc<LogInner<D>>) -> Result<(), StorageError> {
     Ok(())
 }
 
-/// Puts an empty log into the table.
+/// Adds an empty log to the store.
 fn insert_log<D: Disk>(shared: &Rc<Shared<D>>, spec: &PartitionSpec) -> Rc<LogInner<D>> {
     let log = Rc::new(LogInner::new(shared, spec, shared.reserve_log_index()));
     shared.publish_log(&log);

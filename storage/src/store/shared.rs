@@ -248,14 +248,14 @@ impl<D: Disk> Shared<D> {
         self.log(index)
     }
 
-    /// Reserves a slot in the table for a new log.
+    /// Reserves an index in `logs` for a new log.
     pub(crate) fn reserve_log_index(&self) -> LogIndex {
         let mut logs = self.logs.borrow_mut();
         logs.push(None);
         u32::try_from(logs.len() - 1).expect("fewer than 2^32 partitions in the lifetime of a process")
     }
 
-    /// Stores a log in its reserved slot.
+    /// Stores a log at its reserved index.
     pub(crate) fn publish_log(&self, log: &Rc<LogInner<D>>) {
         self.logs.borrow_mut()[log.index as usize] = Some(log.clone());
         self.by_id.borrow_mut().insert(log.id, log.index);
@@ -416,7 +416,7 @@ impl<D: Disk> Shared<D> {
     }
 
     /// Enforces the memory limits after an append. Appends behind one slow commit can fill most of the cache,
-    /// so eviction cannot wait for it.
+    /// so eviction cannot wait until that commit completes.
     pub(crate) fn evict_after_append(&self) {
         const EVICTIONS_PER_CACHE: u64 = 64;
         self.evict_excess_producers();

@@ -14,7 +14,7 @@ const LOGGER: &str = "storage::store::shard_store";
 /// The measurement interval, summed over the shards of a disk, is `low_space_bytes` divided by this value.
 /// Appends block after twice the interval.
 const RESERVE_DIVISOR: u64 = 8;
-/// The space above `low_space_bytes` divided by this value is the interval instead, if it is larger.
+/// The interval is at least the free space above `low_space_bytes` divided by this value.
 const HEADROOM_DIVISOR: u64 = 64;
 const INTERVAL_BYTES_MIN: u64 = 256 << 10;
 /// How long appends wait for the release of reservations. A stalled shard must not block the others.
@@ -61,7 +61,7 @@ impl SpaceUsage {
         }
     }
 
-    /// Whether this much can be preallocated without touching the reserve.
+    /// Whether this much can be preallocated without touching the `low_space_bytes` reserve.
     pub(crate) fn has_headroom(&self, bytes: u64) -> bool {
         self.unmeasured_bytes() + bytes <= self.headroom_bytes.get()
     }

@@ -8,14 +8,14 @@ pub struct UnstablePartition {
     pub id: TopicIdPartition,
     /// The start of the oldest open transaction, in milliseconds since the Unix epoch: the time at which its
     /// first batch was appended here or, if it was already open at startup, the timestamp of its last batch
-    /// by then. `None` if every transaction has a marker that is about to be committed.
+    /// before startup. `None` if every transaction has a marker that is about to be committed.
     pub open_since_ms: Option<i64>,
     /// The high watermark minus the last stable offset.
     pub last_stable_offset_lag: i64,
 }
 
 impl<D: Disk> ShardStore<D> {
-    /// The logs that `read_committed` consumers cannot read up to the high watermark.
+    /// The online logs with an open transaction, or whose last stable offset is below the high watermark.
     pub fn unstable_partitions(&self) -> Vec<UnstablePartition> {
         let logs = self.shared.logs.borrow();
         let unstable = logs.iter().flatten().filter_map(|log| {

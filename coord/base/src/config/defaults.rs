@@ -99,7 +99,8 @@ impl TopicDefaults {
         Ok(TopicDefaults { by_config })
     }
 
-    /// Returns the defaults after the cluster-wide `min.insync.replicas` is set to a valid `value`, or removed.
+    /// Returns the defaults after the cluster-wide `min.insync.replicas` is set to a valid `value`, or
+    /// removed.
     pub fn with_cluster_min_insync_replicas(&self, value: Option<&str>) -> Self {
         let (property, source) = ("min.insync.replicas", ConfigSource::DynamicDefaultBroker);
         let mut defaults = self.clone();

@@ -1,7 +1,7 @@
 //! The configs that a cluster may store before format version 2.
 //!
-//! A node of an older release ignores a config that it does not know, and as the controller rejects every
-//! later change of that resource.
+//! A node of an older release ignores a config that it does not know. If that node is the controller, it also
+//! rejects every later change to that resource's configs.
 
 use super::ConfigResourceType;
 

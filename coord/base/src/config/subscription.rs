@@ -1,4 +1,4 @@
-//! A client metrics subscription, parsed from its configs. Source: `ClientMetricsConfigs`.
+//! A client metrics subscription, parsed from its configs (Kafka's `ClientMetricsConfigs`).
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;

@@ -99,7 +99,8 @@ impl AclFilter {
         permission: None,
     };
 
-    /// Source: `ResourcePatternFilter.matches`, `AccessControlEntryFilter.matches`.
+    /// Whether the filter selects the entry, as in Kafka's `ResourcePatternFilter.matches` and
+    /// `AccessControlEntryFilter.matches`.
     pub fn matches(&self, entry: &AclBinding) -> bool {
         fn field_matches<T: PartialEq>(filter: &Option<T>, value: &T) -> bool {
             filter.as_ref().is_none_or(|filter| filter == value)

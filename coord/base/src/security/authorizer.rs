@@ -154,7 +154,7 @@ fn implies_allow(entry: Operation, requested: Operation) -> bool {
         }
 }
 
-/// Whether the operation is allowed on any resource of the type, existing or not. Source:
+/// Whether the operation is allowed on at least one resource of the type, existing or not, as in Kafka's
 /// `Authorizer.authorizeByResourceType`.
 pub fn allows_any(
     acls: &Acls,

@@ -100,7 +100,7 @@ impl Credentials {
         self.by_user.keys().map(String::as_str)
     }
 
-    /// The user that `name` maps to under a secret key. Adding or removing a user changes this for few names.
+    /// The user that `name` maps to under a secret key. Adding or removing a user remaps only a few names.
     pub(super) fn nearest_user(&self, key: &[u8], name: &str) -> Option<&str> {
         let from = (ring_position(key, name), String::new());
         self.ring.range(from..).next().or(self.ring.first()).map(|(_, user)| user.as_str())

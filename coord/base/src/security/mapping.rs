@@ -41,7 +41,7 @@ impl SubjectMapping {
     /// Parses a list of rules. An empty list is equivalent to `DEFAULT`.
     ///
     /// # Errors
-    /// The text is too long or has an invalid rule, which the message quotes.
+    /// The text is too long, or has an invalid rule or pattern.
     pub fn parse(text: &str) -> Result<SubjectMapping, MappingError> {
         if text.len() > RULES_BYTES_MAX {
             return Err(MappingError::TooLong);

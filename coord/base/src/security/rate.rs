@@ -56,8 +56,8 @@ impl Rate {
     }
 }
 
-/// The budget of `controller_mutation_rate`, in partitions. It starts full, holds the quota of all samples,
-/// and may be overdrawn by one mutation.
+/// The budget of `controller_mutation_rate`, in partitions. It starts full, with the quota for `SAMPLES`
+/// seconds. Under a strict quota, it may be overdrawn by only one mutation.
 #[derive(Debug, Clone, Default)]
 pub struct TokenBucket {
     /// Tokens missing from a full bucket at `updated_ms`.

@@ -25,7 +25,7 @@ fn catch_up_metadata(world: &mut World, node: usize) -> CheckResult {
     Ok(())
 }
 
-/// Delivers the oldest matching message. With `duplicate`, a copy stays in flight.
+/// Delivers the first matching message in `network`. With `duplicate`, a copy stays in flight.
 fn deliver(world: &mut World, is_match: impl Fn(&Message) -> bool, duplicate: bool) -> CheckResult {
     let index = world.network.iter().position(is_match).expect("a matching message is in flight");
     world.deliver(index, duplicate)

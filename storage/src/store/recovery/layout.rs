@@ -169,8 +169,8 @@ pub(crate) fn replacement(data_dir: &Path) -> io::Result<Option<(&'static str, S
             ));
         }
     };
-    // A generation gets its first commit only after the layout file names it. A migration would delete such a
-    // newer generation.
+    // A generation gets its first commit only after the layout file names it, so a newer one with commits
+    // means that the file is stale. A migration would delete that generation.
     let is_written = |generation| {
         let layout = Layout { generation, shards: 0 };
         let shards = numbered(&layout.generation_dir(data_dir));

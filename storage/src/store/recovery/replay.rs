@@ -85,7 +85,7 @@ pub(crate) fn are_checkpoints_lost<D: Disk>(
     }
 }
 
-/// Recovers all logs in the table from their checkpoints and segments. Returns the logs that have files of
+/// Recovers all logs of the store from their checkpoints and segments. Returns the logs that have files of
 /// salvaged batches.
 pub(crate) async fn recover_logs<D: Disk>(
     shared: &Rc<Shared<D>>,
@@ -117,7 +117,7 @@ pub(crate) async fn recover_logs<D: Disk>(
 }
 
 /// Marks all logs as incomplete. Without the journal, the loss of the latest checkpoint records cannot be
-/// ruled out either.
+/// ruled out either, so a log that was truncated after its checkpoint is quarantined and reset.
 pub(crate) async fn recover_without_journal<D: Disk>(
     shared: &Shared<D>,
     checkpoints: &Checkpoints,
@@ -255,8 +255,8 @@ async fn recover_scanned<D: Disk>(
     group_sync::sync_recovered(shared, &unsynced).await.map(|()| with_salvaged)
 }
 
-/// Removes the directory of a deleted log. If the directory has another or no topic id, keeps it and returns
-/// its listing.
+/// Removes the directory of a deleted log. If the directory's topic id is different or missing, keeps it and
+/// returns its listing.
 async fn discard<D: Disk>(
     log: &LogInner<D>,
     found: Option<DirScan>,
@@ -332,7 +332,7 @@ impl<'a, D: Disk> Replay<'a, D> {
             self.unflushed_bytes += data.len() as u64;
             let size = data.len();
             self.shared.cache.borrow_mut().freeze(self.sequence, data, size);
-            // Stay a margin below the pinned bytes at which a running broker blocks producers.
+            // Keep the unflushed data below the amount at which a running broker blocks producers.
             if self.unflushed_bytes >= self.shared.config.cache_bytes as u64 / 2 {
                 self.flush().await?;
             }

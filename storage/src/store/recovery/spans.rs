@@ -1,5 +1,5 @@
-//! Recovery of spans that the store's logs cannot use directly: spans from an earlier shard layout, of
-//! unassigned partitions, or in lost files.
+//! Recovery of spans (ranges of a segment that are stored in a retained file) that the store's logs cannot
+//! use directly: spans from an earlier shard layout, of unassigned partitions, or in lost files.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};

@@ -37,8 +37,8 @@ const NEW_LOG_WEIGHT: usize = 4;
 /// The number of partitions that are written and synced concurrently.
 pub(super) const FLUSH_CONCURRENCY: usize = 32;
 
-/// Runs flush rounds as needed until the store is closed. An error is fatal: pending data cannot be made
-/// durable in segments.
+/// Runs flush rounds as needed until the store is closed. A round that finds the disk full is retried after
+/// the next tick. Any other error is fatal: pending data cannot be made durable in segments.
 pub(crate) async fn run<D: Disk>(
     shared: Rc<Shared<D>>,
     checkpoints: Rc<CheckpointLog<D>>,
@@ -52,8 +52,8 @@ pub(crate) async fn run<D: Disk>(
         if !shared.is_stopping() && !shared.needs_flush() {
             continue;
         }
-        // Only one shard at a time flushes many logs: a commit would otherwise wait behind the new inodes and
-        // the syncs of all shards.
+        // Unless under pressure, only one shard at a time flushes many logs: a commit would otherwise wait
+        // behind the new inodes and the syncs of all shards.
         let has_many_logs =
             shared.dirty.borrow().len() >= shared.config.group_sync_min_logs && !shared.is_retaining();
         let urgent = shared.flusher_wakeup.wait_until(|| shared.is_stopping() || shared.is_under_pressure());

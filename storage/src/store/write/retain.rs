@@ -69,7 +69,7 @@ impl<D: Disk> Shared<D> {
         };
         for log in &logs {
             // The next writer relies on everything below the segment's end being durable, so the logs stay
-            // locked until it is.
+            // locked until their spans are durable.
             if let Some(write_guard) = log.try_lock_writes()
                 && let Some((span, batches)) = log.plan_span(file)
             {

@@ -1,7 +1,8 @@
 //! Detection of a disk that lacks the bandwidth to write each byte twice. Performs no I/O.
 //!
-//! The disk counts as saturated when the flusher falls behind. Copying then stops until the load has halved,
-//! or until a hold time expires, which doubles whenever the flusher falls behind again.
+//! The disk counts as saturated when the flusher falls behind. Copying to segments then stops until the load
+//! has halved, or until a hold time expires. That time doubles, up to a limit, if the flusher soon falls
+//! behind again.
 
 use std::ops::RangeInclusive;
 

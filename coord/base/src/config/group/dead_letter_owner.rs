@@ -1,7 +1,8 @@
 //! The client on whose behalf a share group's dead letters are written.
 //!
 //! Dead letters copy records from whatever topics the group consumes, now or later. The client that names the
-//! dead-letter topic is therefore stored with the group's configs, and every copy needs its permissions.
+//! dead-letter topic is therefore stored with the group's configs, and every copy is authorized as that
+//! client.
 //!
 //! ```text
 //! owner := address | for the principal's name and each alias: " " | length in bytes | ":" | name
