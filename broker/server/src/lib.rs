@@ -8,8 +8,8 @@
 //! - `control`: implements `ControlPlane`, through which the record path calls this crate;
 //! - `task`: the order of a shard's startup and shutdown.
 //!
-//! Functions that other crates await return boxed futures. An `async fn` is compiled into the crate that
-//! awaits it, with all of the engine that it calls.
+//! Functions that other crates await return boxed futures, because an `async fn` is compiled into the crate
+//! that awaits it, along with all the engine code that it calls.
 
 pub mod access;
 pub mod api;

@@ -39,7 +39,7 @@ pub(super) struct ManifestWriter<D: Disk> {
     /// The number of consecutive failures of the leader task.
     pub failures: Cell<u32>,
     pub next_retention_ms: Cell<MonotonicMs>,
-    /// The earliest retry of a failed chunk verification for a damaged log or a reassignment.
+    /// The earliest time to retry a failed chunk verification for a damaged log or a reassignment.
     pub next_verification_ms: Cell<MonotonicMs>,
     /// The time since which records have been waiting for upload.
     pub waiting_since_ms: Cell<Option<MonotonicMs>>,
@@ -219,8 +219,8 @@ impl<D: Disk> ManifestWriter<D> {
         self.log.manifest().filter(|_| self.is_open.get()).ok_or(TieringError::Outdated)
     }
 
-    /// Forces the next command to reopen the manifest with a new writer number, which orphans uploaded
-    /// objects that were not added.
+    /// Forces the next command to reopen the manifest with a new writer number, which orphans objects that
+    /// were uploaded but not added to the manifest.
     pub(crate) async fn invalidate(&self) {
         let _lock = self.command_lock.lock().await;
         self.is_open.set(false);

@@ -1,5 +1,6 @@
-//! `auto_replica_rebalance_enable`: the active controller replaces the replicas of dead brokers and keeps the
-//! others balanced. Runs on shard 0 of every node, and acts while the node is the active controller.
+//! `auto_replica_rebalance_enable`: the active controller replaces the replicas of dead brokers and balances
+//! replicas across the live ones. Runs on shard 0 of every node, and acts while the node is the active
+//! controller.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::rc::Rc;
@@ -72,7 +73,8 @@ impl Balancer {
         {
             broker_log::warn!(partitions, "canceled reassignments to brokers that are full or unregistered");
         }
-        // Sizes are measured while no move is in progress. New moves are then deducted from the free space.
+        // Sizes are normally measured while no move is in progress. The sizes of new moves are then deducted
+        // from the free space.
         let is_due = self.planned.is_empty() && now_ms >= self.next_plan_ms;
         let racks = controller.inspect(|image, _| (is_due && is_settled(image)).then(|| racks(image)))?;
         // A new controller has no sizes yet. If a broker is dead, measure them without waiting for running

@@ -59,8 +59,9 @@ async fn send<H: ControllerHost>(shard: &Rc<H>, reports: Vec<Report>) -> Result<
     submit_with_view(shard, move |view| report_replicas(view, broker_id, broker_epoch, &reports)).await
 }
 
-/// Returns the replicas whose condition differs from the metadata. A log is reported as incomplete at
-/// startup, and again if it is still eligible once another replica leads.
+/// Returns the replicas whose condition differs from the metadata. A log that may have lost its tail is
+/// reported as incomplete at startup, and again if its replica is still eligible for leadership once another
+/// replica leads.
 fn pending_reports(shard: &impl ControllerHost, is_startup: bool) -> Vec<Report> {
     let (image, store, broker_id) = (shard.image(), shard.store(), shard.broker_id());
     if image.format_version() < FormatVersion::V2 {
@@ -71,8 +72,8 @@ fn pending_reports(shard: &impl ControllerHost, is_startup: bool) -> Vec<Report>
         let is_offline = log.offline_reason().is_some();
         let is_damaged = is_offline || log.is_damaged();
         let is_planted = shard.controller_config().planted.has(PlantedBug::IncompleteStaysEligible);
-        // A replica that led after an unclean election is still eligible, and cannot catch up until it loses
-        // that eligibility.
+        // A replica that led after an unclean election is still eligible for leadership, and cannot catch up
+        // until it loses that eligibility.
         let is_replaced = state.leader.is_some() && state.leader != broker_id && state.is_complete(broker_id);
         if (is_startup || is_replaced) && is_damaged && log.damage().is_incomplete && !is_planted {
             return Some((id, ReplicaCondition::Incomplete));

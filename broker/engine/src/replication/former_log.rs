@@ -31,7 +31,7 @@ pub(super) async fn save<D: Disk>(hosted: &HostedReplica<D>, leader_start: Offse
     }
 }
 
-/// Deletes the former log once the copy has overtaken it, or needs its disk space.
+/// Deletes the former log once the copy has reached its end offset, or needs its disk space.
 pub(super) async fn discard_if_obsolete<H: Host>(host: &H, hosted: &HostedReplica<H::Disk>) {
     let Some(former) = hosted.log.stash() else { return };
     if hosted.log.offsets().durable_end_offset >= former.end || host.store().writable().is_err() {

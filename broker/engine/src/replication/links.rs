@@ -143,8 +143,8 @@ impl<L: ReplicaLink> InboundLink<L> {
 }
 
 /// Runs the follower's side of a link, dispatching appends to the shards that own the partitions.
-/// `link_number` must increase with each link that this node accepts. Returns whether the leader closed the
-/// link or its connection failed.
+/// `link_number` must increase with each link that this node accepts. Returns true if the leader closed the
+/// link or the connection failed.
 pub async fn serve_leader<H: LinkedHost>(host: Rc<H>, link: Rc<H::Link>, link_number: u64) -> bool {
     let inbound = Rc::new(InboundLink {
         link: Rc::clone(&link),

@@ -286,8 +286,8 @@ impl Outbox {
         watermark_only.push(id);
     }
 
-    /// Builds a frame from the ready partitions, if any. Also returns the delay in ms if a partition is rate
-    /// limited.
+    /// Builds a frame from the ready partitions, if any. Also returns the delay in ms if a partition must
+    /// wait for a rate limit or a retry.
     pub(super) async fn build_frame<H: Host>(&self, host: &Rc<H>) -> (Option<Vec<Bytes>>, Option<u64>) {
         let sends_watermarks = self.flush_due_watermarks(host.now_ms());
         self.refresh_rates(host);
@@ -456,8 +456,8 @@ impl Outbox {
                 seed,
             });
         }
-        // The first partition of a frame always makes progress. A probe carries little data, because the logs
-        // usually do not match at its offset.
+        // The first partition of a frame reads at least one batch. A probe carries little data, because the
+        // logs usually do not match at its offset.
         let max_bytes = if next.is_probe { budget.target_bytes.min(64 << 10) } else { budget.target_bytes };
         let max_bytes = throttles.map(RateLimiter::read_bytes_max).fold(max_bytes, usize::min);
         let at_least_one = budget.is_first || next.is_probe;

@@ -53,7 +53,8 @@ impl RateLimiter {
         let rate = bucket.bytes_per_second.min(i64::MAX as u64 / 1_000_000) as i64;
         let elapsed_ms = (now_ms - bucket.refilled_ms).clamp(0, 100_000);
         let refill = rate * elapsed_ms / 1000;
-        // Time accumulates until it is worth a byte, or frequent calls would starve a low rate.
+        // Keep the elapsed time until it yields at least one byte of credit. Otherwise frequent calls would
+        // prevent a low rate from refilling.
         if refill > 0 {
             bucket.refilled_ms = now_ms;
         }

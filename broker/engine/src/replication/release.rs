@@ -76,9 +76,10 @@ fn has_pending_deletion<D: Disk>(hosted: &HostedReplica<D>) -> bool {
     hosted.replica.borrow().log().start() > hosted.log.local_start_offset()
 }
 
-/// Fills in a message's previous epoch from its seed, if the follower's log ends at that offset and epoch. A
-/// message from the start of the leader's log has no previous epoch, which would make the follower discard
-/// its log. With the epoch, the follower stays in sync without accessing the bucket.
+/// Fills in a message's previous epoch from its seed, if the follower's log ends at the message's
+/// `previous_end` with the seed's last epoch. A message from the start of the leader's log has no previous
+/// epoch, which would make the follower discard its log. With the epoch, the follower stays in sync without
+/// accessing the bucket.
 pub(super) fn add_previous_epoch<D: Disk>(hosted: &HostedReplica<D>, received: &mut ReceivedAppend) {
     let Some(last) = received.seed.as_ref().and_then(|seed| seed.epochs.last()) else { return };
     let (replica, append) = (hosted.replica.borrow(), &mut received.append);

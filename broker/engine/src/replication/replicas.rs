@@ -26,7 +26,8 @@ use super::rate_limiter::RateLimiter;
 use super::{follower, log_start, stale_leader};
 use crate::invariants::invariant;
 
-/// The maximum size of `early_contacts`. On overflow, their links are closed so that the leaders probe again.
+/// The maximum size of `early_contacts`. On overflow, the contacts are dropped and their links closed, so
+/// that the leaders probe again.
 const EARLY_CONTACTS_MAX: usize = 50_000;
 
 /// A shard's replicas and the outboxes of their followers.
@@ -45,7 +46,7 @@ pub struct Replicas<D: Disk> {
     /// Signaled when a tick becomes necessary.
     tick_signal: Rc<WakeSignal>,
     replies: RefCell<BTreeMap<Route, Vec<PartitionReply>>>,
-    /// Links whose batches were dropped because disk space is low.
+    /// Links whose messages were dropped because disk space was low or `early_contacts` overflowed.
     resend_routes: RefCell<BTreeSet<Route>>,
     /// The leader contacts for partitions that have no replica here yet.
     early_contacts: RefCell<AHashMap<TopicIdPartition, LeaderContact>>,

@@ -233,7 +233,8 @@ fn start_request<H: SchemaHost>(
             host.store().all_durable().await.map_err(|_| ErrorCode::KAFKA_STORAGE_ERROR)?;
         }
         // A restore point records this log's end offset before those of the data logs. Delay the response
-        // until the pause ends, so that no record in the point uses a schema id that the point lacks.
+        // while the coordinators are paused for a restore point, so that none of its records uses a schema id
+        // that it lacks.
         host.transactions().coordinators.wait_until_resumed().await;
         if log.offsets().high_watermark < end {
             return Err(ErrorCode::OFFSET_NOT_AVAILABLE);

@@ -219,8 +219,8 @@ impl ShareFetch {
     }
 }
 
-/// Loads a partition that a session has added. This resolves the `latest` offset reset strategy even if no
-/// fetch has capacity for the partition's records yet.
+/// Starts loading a partition that a session has added. This resolves the `latest` offset reset strategy even
+/// if no fetch has capacity for the partition's records yet.
 pub fn preload<H: ShareHost>(host: &Rc<H>, holder: &Holder, partition: LeaderPartition) {
     // A fetch reports the error.
     let _ = attach(host, holder, partition);

@@ -18,9 +18,9 @@ use crate::data::partitions::LeaderPartition;
 use crate::node::share_sessions::Holder;
 
 const LOGGER: &str = "broker::share";
-/// The divisor of a shard's memory that gives the memory limit of its queues.
+/// A shard's queues may use `1 / MEMORY_FRACTION` of its memory.
 const MEMORY_FRACTION: u64 = 16;
-/// The divisor of a shard's memory that gives the budget for dead letters in flight.
+/// Dead letters in flight may use `1 / DEAD_LETTER_MEMORY_FRACTION` of a shard's memory.
 const DEAD_LETTER_MEMORY_FRACTION: u64 = 64;
 
 type GroupQueues<D> = BTreeMap<TopicIdPartition, Rc<Queue<D>>>;

@@ -1,6 +1,6 @@
-//! Admission of transactional batches (KIP-890). A batch is appended only if the coordinator has its
-//! partition in the transaction. Otherwise, an abort that overtakes the first batch would leave a hanging
-//! transaction.
+//! Admission of transactional batches (KIP-890). A batch is appended only if the coordinator has added the
+//! batch's partition to the transaction. Otherwise, an abort that overtakes the first batch would leave a
+//! hanging transaction.
 //!
 //! A transaction's first batch in a partition waits for the coordinator's confirmation, and the producer's
 //! further batches queue behind it in order. Once the transaction is open in the log, batches need no
@@ -8,7 +8,7 @@
 //! conditions, because it may have waited for journal capacity.
 //!
 //! A confirmation is valid only for the transactional id, epoch and protocol version in the request. A queued
-//! batch that differs gets its own request.
+//! batch that differs in any of these gets its own request.
 //!
 //! Batches that arrive in the same event loop iteration share one request per transaction, so the coordinator
 //! writes one record for all new partitions.

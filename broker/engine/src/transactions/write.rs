@@ -200,7 +200,7 @@ async fn append_stale<H: TransactionHost>(
         if ProducerView::load(&**host, id, producer.id) != Some(view) {
             return Err(ErrorCode::INVALID_PRODUCER_EPOCH);
         }
-        // Markers of version 0 end a transaction of their own epoch.
+        // In transaction protocol version 0, a marker ends the transaction that has the same producer epoch.
         let append = MarkerAppend { producer_epoch: view.epoch, transaction_version: 0, ..append };
         append_one(host, &append, host.wall_clock_ms())
     });

@@ -144,7 +144,7 @@ async fn record_settings(shard: &Rc<Shard>, broker: BrokerId, broker_epoch: i64)
     let NodeSecurity { authorizer, bootstrap_users } = fetch(shard, broker).await?;
     let users = UserLine::parse_all(&bootstrap_users.join("\n")).map_err(|error| error.to_string())?;
     if !users.is_empty() {
-        // Controller-only nodes need no copy of the file.
+        // The users come from the broker, so controller-only nodes need no copy of `bootstrap_users_file`.
         match submit(shard, |image, _| create_bootstrap_users(image, users)).await {
             Ok(0) => {}
             Ok(users) => {

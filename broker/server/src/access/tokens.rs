@@ -9,7 +9,7 @@ use protocol::sasl::scram::{ITERATIONS_MIN, Mechanism, to_base64};
 
 const ROLE: &str = "delegation token";
 
-/// Derives a token's secret (Kafka's HMAC). Its base64 form is the SCRAM password.
+/// Derives a token's secret, which Kafka calls its HMAC. The secret's base64 form is the SCRAM password.
 pub(crate) fn derive_secret(key: &Secret, id: &str) -> Vec<u8> {
     key.proof(ROLE, &[id.as_bytes()]).to_vec()
 }

@@ -191,7 +191,7 @@ supported_apis! {
     CopyRecords 0..=0 by record_path::copy_records on Broker needs [Cluster ClusterAction];
     /// Used by `brokerctl log` and `brokerctl cluster`.
     DescribeLogDamage 0..=0 by repair::describe_log_damage on Broker needs [Cluster Describe];
-    /// Verifies one segment per request.
+    /// Verifies one segment or chunk per request.
     VerifyLog 0..=0 by repair::verify_log on Broker needs [Cluster Alter];
     /// Must be sent to the leader.
     AcceptLogLoss 0..=0 by repair::accept_log_loss on Broker needs [Cluster Alter];

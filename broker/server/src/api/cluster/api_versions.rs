@@ -1,6 +1,6 @@
 //! ApiVersions (key 18): the supported APIs and features.
 //!
-//! This is the only request that gets a response in any version. An unknown version gets a v0 response with
+//! This is the only request that gets a response even in an unsupported version: a v0 response with
 //! UNSUPPORTED_VERSION and the API list, so that the client can retry (KIP-511). Features are reported with
 //! the cluster's finalized levels (KIP-584).
 

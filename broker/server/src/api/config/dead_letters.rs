@@ -18,7 +18,7 @@ pub(super) fn authorize(call: &Call, group: &str, edit: &mut ConfigEdit) -> Resu
     if new_value(edit, DEAD_LETTER_OWNER).is_some() {
         return Err((ErrorCode::INVALID_CONFIG, format!("Unknown group config name: {DEAD_LETTER_OWNER}")));
     }
-    // A client with ALTER on the cluster could grant itself any permission.
+    // A client with ALTER on the cluster is not restricted, because it could grant itself any permission.
     let is_unrestricted = call.is_visible(Operation::Alter, ResourceType::Cluster, CLUSTER_NAME);
     // Below format version 3 no owner can be stored, but a deployment script must still be able to reapply
     // unchanged configs.

@@ -156,8 +156,8 @@ fn single_group_response<'a>(
 /// Most clients ignore the partitions if the group has an error. librdkafka does not: after an error that
 /// triggers a coordinator lookup, it retries only the partitions that are marked unstable, and never consumes
 /// the others (<https://github.com/confluentinc/librdkafka/issues/5586>). If its assignment has changed in
-/// the meantime, it uses the returned offset. That must not be -1, which would reset it to the start or end
-/// of the partition.
+/// the meantime, it uses the returned offset. That offset must not be -1, which would reset the consumer to
+/// the start or end of the partition.
 fn failed_group<'a>(
     group: &OffsetFetchRequestGroup<'a>,
     error: ErrorCode,

@@ -1,5 +1,5 @@
 //! Creates the internal topics of a streams group with a CreateTopics request on behalf of the client, so
-//! that its ACLs and quotas apply.
+//! that the client's ACLs and quotas apply.
 
 use std::error::Error;
 use std::rc::Rc;

@@ -11,7 +11,7 @@ use protocol::messages::{RestoreClusterRequest, RestoreClusterResponse};
 
 use crate::api::call::{Call, HandlerResult};
 
-/// Responds when the restore has started.
+/// Responds when the restore has started, or with its progress if the request has no `url`.
 pub(crate) async fn handle(call: Call) -> HandlerResult {
     let request: RestoreClusterRequest<'_> = call.decode()?;
     call.respond(&execute(&call, &request).await.unwrap_or_else(|BackupError(code, message)| {

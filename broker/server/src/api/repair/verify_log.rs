@@ -15,7 +15,7 @@ use crate::shard::Shard;
 /// The value added to chunk offsets in `from_offset` and `next_offset`, so that chunks follow all segments.
 const CHUNK_OFFSET_BASE: i64 = 1 << 62;
 
-/// Responds when the segment is verified.
+/// Responds when the segment or chunk is verified.
 pub(crate) async fn handle(call: Call) -> HandlerResult {
     let request: VerifyLogRequest<'_> = call.decode()?;
     let verified = async {

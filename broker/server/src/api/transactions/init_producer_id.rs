@@ -51,7 +51,8 @@ pub(crate) async fn handle(call: Call) -> HandlerResult {
     call.respond(&response)
 }
 
-/// A non-transactional producer needs WRITE on any topic, or IDEMPOTENT_WRITE on the cluster (KIP-679).
+/// A non-transactional producer needs WRITE on at least one topic, or IDEMPOTENT_WRITE on the cluster
+/// (KIP-679).
 fn authorize(call: &Call, request: &InitProducerIdRequest<'_>) -> Result<(), ErrorCode> {
     match request.transactional_id.as_deref() {
         Some(id) => call.authorize(Operation::Write, ResourceType::TransactionalId, id),
