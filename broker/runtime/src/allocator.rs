@@ -6,8 +6,8 @@
 //! returns to the system as soon as it is freed.
 //!
 //! A few freed mappings are cached for reuse, because the pages of a new mapping must be faulted in and
-//! zeroed. For cold reads, which allocate one buffer per read and free it after the send, that costs as much
-//! CPU time as everything else together.
+//! zeroed. For cold reads, which allocate one buffer per read and free it after the send, these faults cost
+//! as much CPU time as everything else together.
 
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::cell::Cell;
@@ -83,8 +83,8 @@ pub(crate) fn release_cached_mappings() {
 
 /// Grows the thread's heap in large steps.
 ///
-/// malloc extends it only by the requested size, which costs one system call per small commit until the cache
-/// is full. Periodically allocating a large block and freeing it untouched leaves space for hundreds of
+/// malloc extends it only by the requested size, which costs one system call per small commit until the tail
+/// cache is full. Periodically allocating a large block and freeing it untouched leaves space for hundreds of
 /// commits.
 fn grow_heap_ahead(bytes: usize) {
     const STEP_BYTES: usize = 1 << 20;

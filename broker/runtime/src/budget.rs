@@ -58,7 +58,7 @@ impl Permit {
         self.overdraft = self.overdraft.take().or(other.overdraft);
     }
 
-    /// Releases all but `bytes` of this permit's own budget.
+    /// Shrinks the permit to at most `bytes`. Permits merged in from other budgets are unaffected.
     pub fn shrink_to(mut self, bytes: usize) -> Self {
         drop(self.permit.split(self.permit.num_permits().saturating_sub(bytes)));
         self

@@ -2,7 +2,7 @@
 
 use std::io;
 
-/// The cores in the process's affinity mask, ascending.
+/// The cores in the calling thread's affinity mask, ascending.
 pub fn allowed() -> io::Result<Vec<usize>> {
     // SAFETY: cpu_set_t is a plain bit set, for which all zeros is a valid value.
     let mut set: libc::cpu_set_t = unsafe { std::mem::zeroed() };

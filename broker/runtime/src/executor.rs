@@ -75,7 +75,8 @@ pub struct ExecutorOptions {
 /// and yield voluntarily, so the timer can be long enough to make this rare.
 pub(crate) const PREEMPT_TIMER: Duration = Duration::from_millis(10);
 
-/// The periods of wakeups that resume ready tasks whose work the shard watchdog does not track.
+/// The periods of timers that wake the executor, in case it has parked with ready tasks that the shard
+/// watchdog does not track.
 const HEARTBEATS: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs(7)];
 
 /// The size of glommio's buffer pool: the minimum that it accepts. glommio locks this amount three times per

@@ -13,8 +13,8 @@ const WATCH_INTERVAL_MAX: Duration = Duration::from_secs(5);
 /// A trim counts as effective if it frees at least this fraction (1/n) of the limit.
 const EFFECTIVE_TRIM_DIVISOR: u64 = 32;
 
-/// Makes malloc reuse large frames on the heap. By default it maps each one anew, and the kernel zeroes its
-/// pages. Call it once, at the start of `main`.
+/// Makes malloc serve large allocations, such as request frames, from the heap. By default it maps each one
+/// anew, and the kernel zeroes its pages. Call this once, at the start of `main`.
 pub fn tune_allocator() {
     // SAFETY: mallopt only sets parameters of the allocator; no other thread runs yet.
     unsafe {

@@ -5,7 +5,7 @@
 //! to the memory budget, and while [`IN_FLIGHT_MAX`] or more calls to one shard are in flight,
 //! [`Mesh::is_congested`] is true and connections are not read.
 //!
-//! Threads other than shards make calls through `handle`.
+//! Threads other than shards make calls through a `MeshHandle`.
 //!
 //! Responses return through the same queues and are delivered by the calling shard's receiver task, so a
 //! burst of responses costs only one cross-thread wakeup.
@@ -233,7 +233,7 @@ impl<S: HasMesh> Mesh<S> {
         }
     }
 
-    /// Whether too many calls to any shard are in flight. If so, the task is woken when that may have
+    /// Whether too many calls to any shard are in flight. If so, the calling task is woken when that may have
     /// changed.
     pub fn is_congested(&self, cx: &mut Context<'_>) -> bool {
         let congested = self.in_flight.iter().any(|in_flight| in_flight.get() >= IN_FLIGHT_MAX);
@@ -319,8 +319,8 @@ impl<R: Send + 'static> Caller<R> {
     }
 }
 
-/// Calls `f` and erases the type of its future. The compiler copies a future's code into every codegen unit
-/// that polls it by its concrete type.
+/// Calls `f` and erases the type of its future, because the compiler copies a future's code into every
+/// codegen unit that polls it by its concrete type.
 #[inline(never)]
 fn boxed<S, Fut: Future + 'static>(
     f: impl FnOnce(&Rc<S>) -> Fut,

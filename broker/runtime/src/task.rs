@@ -41,8 +41,8 @@ pub fn spawn_task<F: Future + 'static>(future: F) -> impl Future<Output = F::Out
     event_loop::current().spawn(future)
 }
 
-/// Wakes the task and returns `Pending` once. A request is not polled again until it reaches the front of its
-/// connection's queue, so this waits for that point.
+/// Wakes the task and returns `Pending` once. In a request handler, this waits until the request reaches the
+/// front of its connection's queue, because it is not polled again before then.
 pub async fn wait_for_next_poll() {
     storage::wake::yield_now().await;
 }

@@ -21,7 +21,7 @@ use crate::reactor::ring::Operation;
 use crate::reactor::timer::Timer;
 use crate::task::{timeout, yield_now};
 
-/// Bounds of the backoff between attempts to write to a full socket whose peer has half-closed it.
+/// Bounds of the backoff between I/O attempts on a socket that cannot be polled; see `Readiness::backoff`.
 const HALF_CLOSED_BACKOFF_MIN: Duration = Duration::from_millis(1);
 const HALF_CLOSED_BACKOFF_MAX: Duration = Duration::from_millis(500);
 

@@ -177,7 +177,7 @@ impl<H: ControllerHost> Controller<H> {
         if !decision.records.is_empty() {
             let has_lineage = active_state.image.format_version() >= FormatVersion::V3;
             if has_lineage && !active_state.has_tenure {
-                // Last, because a decision may refer to the offsets of its own records.
+                // Appended last, because a decision may refer to the offsets of its own records.
                 let tenure =
                     Tenure { first_offset: active_state.image.next_offset(), id: shard.random_bits() as i64 };
                 decision.records.push(MetadataRecord::Tenures { tenures: vec![tenure] });

@@ -22,8 +22,8 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// How long a broker has to accept a link before it counts as unreachable.
 const PROBE_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// Reports the unreachable brokers to all shards whenever no heartbeat has had a response for a whole session
-/// timeout. By then, any active controller has fenced this broker. Runs until shutdown.
+/// Tells all shards which brokers are unreachable while heartbeats have gone unanswered for at least a
+/// session timeout. By then, any active controller has fenced this broker. Runs until shutdown.
 pub(super) async fn monitor<H: ControllerHost>(shard: Rc<H>) {
     let session_ms = millis(shard.controller_config().session_timeout);
     let mut reported = BTreeSet::new();

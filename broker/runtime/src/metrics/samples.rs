@@ -7,8 +7,8 @@ use protocol_text::escape::printable;
 
 use super::Histogram;
 
-/// Values by name and labels. Merging adds values of the same name and labels, so a value per shard carries
-/// the label `shard`.
+/// Values by name and labels. Merging sums values with the same name and labels, so per-shard values need the
+/// label `shard`.
 #[derive(Debug, Default)]
 pub struct Samples {
     families: BTreeMap<String, Family>,

@@ -105,8 +105,8 @@ impl Call {
         MutationQuota::find(&self.shard, &self.session, &self.client_id(), self.version >= strict_from)
     }
 
-    /// Charges one mutation per topic, given as its number of partitions, and pauses the connection for the
-    /// throttle time.
+    /// Charges topic mutations to `quota`, and pauses the connection for the throttle time. `partitions` has
+    /// the partition count of each mutation.
     pub async fn charge_mutations(&self, quota: MutationQuota, partitions: Vec<usize>) -> Admission {
         let admission = quota.charge(&self.shard, partitions).await;
         self.pause(admission.throttle_time_ms);

@@ -42,8 +42,8 @@ impl MutationQuota {
         Some(MutationQuota { entity, partitions_per_second, is_strict })
     }
 
-    /// Charges one mutation per element, given as its partition count. Unlike other quotas, this waits for
-    /// the shard that holds the token bucket, so enforcement does not lag.
+    /// Charges topic mutations, whose partition counts are in `partitions`. Unlike other quotas, this waits
+    /// for the shard that holds the token bucket, so enforcement does not lag.
     pub async fn charge(self, shard: &Shard, partitions: Vec<usize>) -> Admission {
         let admission = shard.mesh.call(CONTROLLER_SHARD, move |controller: &Rc<Shard>| {
             let now_ms = monotonic_ms().0;
@@ -119,7 +119,7 @@ pub fn charge_request_time(
     i32::try_from(throttle_ms).unwrap_or(i32::MAX)
 }
 
-/// The size limit that keeps a single fetch response within one quota window.
+/// The size limit of a fetch response: the bytes that the client's quota allows in one quota window.
 pub fn max_fetch_bytes(shard: &Shard, session: &Session, client_id: &str) -> usize {
     let image = shard.image();
     let quotas = &image.security().quotas;

@@ -20,7 +20,8 @@ use super::store::{Push, Store};
 const QUEUE_BYTES: u32 = 8 << 20;
 /// The minimum size that a queued push is charged for.
 const PUSH_BYTES_MIN: u32 = 8 << 10;
-/// How long a response waits for the decoder. It delays the later responses on its connection.
+/// How long a PushTelemetry response waits for its push to be decoded. The wait delays later responses on the
+/// same connection.
 const DECODE_TIMEOUT: Duration = Duration::from_millis(100);
 
 type Job = Box<dyn FnOnce(&mut Store) + Send>;
@@ -85,7 +86,7 @@ impl Collector {
         timeout(DECODE_TIMEOUT, ingested).await.flatten().unwrap_or(Ok(()))
     }
 
-    /// The page `/metrics/clients`.
+    /// Builds the page `/metrics/clients`. Returns `None` if the admin thread has exited.
     pub async fn metrics_page(&self) -> Option<super::Page> {
         let mut broker_samples = Samples::default();
         for (reason, count) in

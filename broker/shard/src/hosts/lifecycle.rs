@@ -44,8 +44,8 @@ impl Shard {
         replication::open(self);
     }
 
-    /// Makes everything durable and marks the shutdown as clean. All clients have disconnected, but other
-    /// shards may still call.
+    /// Makes everything durable and marks the shutdown as clean. All clients have disconnected, but mesh
+    /// calls from other shards may still arrive.
     pub fn shutdown(self: &Rc<Self>) -> LocalBoxFuture<'_, Result<(), Error>> {
         Box::pin(async move {
             self.is_closing.set(true);

@@ -2,13 +2,13 @@
 //!
 //! Input is received into a buffer that all connections of the shard share ([`super::shared_buffers`]):
 //!
-//! - Complete Produce requests borrow that buffer, because they release it after their first poll.
+//! - Complete Produce requests may borrow that buffer, because they usually release it in their first poll.
 //! - Other complete requests may wait for a long time, so those that arrived together are copied into one
 //!   allocation.
 //! - A partial frame gets its final buffer immediately, and the rest is received directly into it.
 //!
-//! An idle connection thus holds no buffer, a burst of small requests costs one system call, and large
-//! requests are not copied.
+//! An idle connection thus holds no buffer, a burst of small requests costs one system call, and only the
+//! start of a large request is copied.
 //!
 //! Every frame that is not borrowed is charged to the memory budget until its last slice is dropped. A large
 //! frame is charged as it arrives, so announcing one without sending it uses little of the budget. One
@@ -126,8 +126,8 @@ impl<'a> Input<'a> {
     }
 }
 
-/// Whether the first frame in `bytes` is complete, and is a request that releases its frame after the first
-/// poll.
+/// Whether the first frame in `bytes` is a complete Produce request, which usually releases its frame in its
+/// first poll.
 fn is_borrowable(bytes: &[u8], length: usize) -> bool {
     const PRODUCE: [u8; 2] = (ApiKey::Produce as i16).to_be_bytes();
     bytes.len() >= LENGTH_BYTES + length && bytes[LENGTH_BYTES..].starts_with(&PRODUCE)

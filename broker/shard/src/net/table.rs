@@ -99,7 +99,8 @@ impl From<&Config> for ConnectionLimits {
 /// Handles one request. The future is polled once on arrival, in request order.
 pub type Dispatch = dyn Fn(&Rc<Connection>, Bytes) -> LocalBoxFuture<'static, DispatchOutcome>;
 
-/// Returns whether connections must stop reading. If so, the task is woken later.
+/// Returns whether connections must stop reading. If so, the calling task is woken when that may have
+/// changed.
 pub type Congestion = dyn Fn(&mut Context<'_>) -> bool;
 
 /// Sends a connection to another shard, which calls [`MovedConnection::resume`].
@@ -265,8 +266,8 @@ impl Net {
         Ok(())
     }
 
-    /// Counts and logs a rejected connection. The line omits the port, so that the logger can collapse
-    /// repeats.
+    /// Counts a rejected connection, and logs it unless the broker is stopping. The log line omits the port,
+    /// so that the logger can collapse repeats.
     pub(super) fn record_rejection(&self, peer: SocketAddr, reason: RejectReason) {
         self.counters.rejected.increment();
         if reason == RejectReason::Stopping {

@@ -28,7 +28,7 @@ const RESPONSE_BYTES_MAX: u64 = 1 << 20;
 /// The timeout of a whole fetch, from the DNS lookup to the last byte.
 const FETCH_TIMEOUT: Duration = Duration::from_secs(10);
 const REDIRECTS_MAX: u32 = 3;
-/// The minimum interval between refreshes that tokens with unknown keys trigger, because any client can forge
+/// The minimum interval between refreshes triggered by tokens with unknown keys, because any client can forge
 /// such tokens.
 const EARLY_REFRESH_INTERVAL_MIN: Duration = Duration::from_secs(30);
 

@@ -20,8 +20,8 @@ pub enum Event {
 pub enum Phase {
     /// Opens and recovers the logs.
     Starting,
-    /// Commits a change of the shard count. Nothing may be acknowledged until the first shard of each
-    /// directory has recorded it.
+    /// Commits a change of the shard count. Nothing may be acknowledged until the first shard of each data
+    /// directory has recorded the new count.
     CommittingLayout,
     /// Accepts clients.
     Serving,

@@ -98,7 +98,7 @@ impl HttpShared {
         self.policy_version.fetch_add(1, Ordering::Release);
     }
 
-    /// Queues a job. The receiver fails if the registry's thread has exited.
+    /// Queues a job. The returned receiver yields an error if the registry's thread has exited.
     pub fn submit<R>(&self, job: impl FnOnce(oneshot::Sender<R>) -> RegistryJob) -> oneshot::Receiver<R> {
         let (sender, receiver) = oneshot::channel();
         drop(self.jobs.send(job(sender)));
@@ -117,6 +117,7 @@ pub struct ShardSchemas {
     pub leader: SchemaLeader,
     /// The schema ids that each topic has accepted recently, with the expiry time of each entry.
     pub(crate) accepted: RefCell<RecentMap<CheckedId, MonotonicMs>>,
-    /// For each producer with waiting batches, a channel that closes when its last one has been appended.
+    /// For each partition and producer with batches that wait for schema validation, a channel that closes
+    /// once the append of the last batch has started.
     pub(crate) waiting: RefCell<HashMap<ProducerKey, oneshot::Receiver<()>>>,
 }

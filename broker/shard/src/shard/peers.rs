@@ -64,7 +64,8 @@ impl PeerError {
     pub fn suggests_older_release(&self) -> bool {
         match self {
             PeerError::Closed | PeerError::Link(LinkError::NotEncrypted) => true,
-            // The wire carries only a message. Every release rejects an unknown kind with this ending.
+            // The wire carries only a message. In every release, the message for an unknown request kind ends
+            // with this text.
             PeerError::Rejected(message) => message.ends_with("earlier version"),
             _ => false,
         }

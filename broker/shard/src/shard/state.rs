@@ -183,7 +183,7 @@ impl Shard {
     /// This shard's count of the directories in `strays/`.
     pub async fn stray_partitions(self: Rc<Self>) -> usize {
         let Some(store) = self.store.get() else { return 0 };
-        // After a failure the last count applies.
+        // If counting fails, the previous count is returned.
         store.count_strays().await.ok();
         store.stray_partitions()
     }

@@ -93,7 +93,7 @@ pub(crate) enum TlsSupport {
 }
 
 impl TlsSupport {
-    /// An unknown value permits no downgrade.
+    /// An unrecognized code counts as `Enabled`, so that it permits no downgrade.
     fn from_wire(code: u8) -> TlsSupport {
         match code {
             0 => TlsSupport::Unknown,

@@ -19,11 +19,11 @@ use super::purpose::Purpose;
 use crate::net::send::SendQueue;
 use crate::net::socket;
 
-/// The size of the receive buffer that small frames share. It fits a 64 KiB batch, as busy producers send,
-/// with its header.
+/// The size of the receive buffer that small frames share. It fits a 64 KiB batch, typical of busy producers,
+/// and its header.
 const RECEIVE_BYTES: usize = 96 << 10;
-/// A frame of at least this size takes over the buffer if it is the only one in it. Smaller frames are
-/// copied, so that they do not pin the buffer.
+/// A frame of at least this size takes ownership of the receive buffer if that holds nothing else. Smaller
+/// frames are copied, so that they do not pin the buffer.
 const BUFFER_HANDOFF_BYTES_MIN: usize = RECEIVE_BYTES / 3;
 /// The initial capacity for a large frame, which then doubles. Replication stops adding partitions to a frame
 /// at 1 MiB.
@@ -65,7 +65,7 @@ struct Incoming {
 struct LargeFrame {
     frame_header: FrameHeader,
     payload: Vec<u8>,
-    /// The peer controls the size, so the buffer is charged to the budget. Waiting for the budget could
+    /// The peer controls the size, so the buffer is charged to the budget, but without waiting. Waiting could
     /// deadlock: requests hold their memory until followers respond, and the responses arrive over links.
     charge: Charge,
 }

@@ -18,7 +18,7 @@
 //! reconnects, so its user must retry messages that were in flight.
 //!
 //! The secret keeps out unauthenticated peers and misconfigured nodes. Traffic between machines is encrypted
-//! unless `cluster_tls` disables that.
+//! unless `cluster_tls` disables that or allows a fallback to plaintext.
 
 mod accept;
 pub(crate) mod cipher;

@@ -117,7 +117,7 @@ impl Cluster {
 
     /// Serves a link that another shard of this node has accepted.
     pub fn adopt(&self, moved: MovedLink) {
-        // This shard is still starting, and the dialer will retry.
+        // Without a handler, this shard is still starting, and the dialer will retry.
         let Some(handler) = self.handler(moved.purpose) else { return };
         handler(self.new_link(
             TcpStream::from_fd(moved.socket),

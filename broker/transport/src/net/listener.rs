@@ -15,7 +15,7 @@ use super::socket;
 
 const LOGGER: &str = "broker::net::listener";
 
-/// The delay before `accept` is retried when no descriptor is left, not even for closing the new connection.
+/// The delay before `accept` is retried after it has failed for lack of descriptors or memory.
 const OUT_OF_DESCRIPTORS_BACKOFF: Duration = Duration::from_millis(100);
 
 /// How long to retry binding a port that is in use. The kernel closes the sockets of a killed process's
@@ -111,8 +111,9 @@ fn bind_all(address: SocketAddr, shards: usize) -> io::Result<Listeners> {
     let reserving_socket = new_socket(address)?;
     reserving_socket.set_reuse_port(true)?;
     if reserving_socket.bind(&SockAddr::from(address)).is_err() {
-        // The TIME_WAIT sockets of another program, such as Kafka, lack SO_REUSEPORT. On an unused port,
-        // SO_REUSEADDR would make the kernel skip its checks.
+        // The TIME_WAIT sockets of another program, such as Kafka, lack SO_REUSEPORT, so retry with
+        // SO_REUSEADDR. The first attempt omits it, because on an unused port it would make the kernel skip
+        // its conflict checks.
         reserving_socket.set_reuse_address(true)?;
         reserving_socket.bind(&SockAddr::from(address))?;
         reserving_socket.set_reuse_address(false)?;

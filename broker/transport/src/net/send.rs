@@ -12,7 +12,7 @@ use futures::AsyncWrite;
 use super::socket;
 use super::zero_copy::{ZeroCopyCounters, ZeroCopySends};
 
-/// The maximum size of the ordinary write that is used to wait on a full socket.
+/// The maximum size of the `poll_write` call that waits for a full socket to become writable.
 const WAITING_WRITE_BYTES: usize = 4096;
 
 /// The queue capacity that an idle connection retains.

@@ -69,7 +69,8 @@ fn send_with_flags<'a>(
 }
 
 /// Like [`send`], but the kernel reads the segments later. They must stay unchanged until [`next_completion`]
-/// reports this send. A socket's sends that return `Some` are numbered from 0.
+/// reports this send. The kernel numbers each socket's zero-copy sends from 0, counting only those that
+/// return `Some`.
 pub fn send_zero_copy<'a>(
     socket: &impl AsRawFd,
     segments: impl Iterator<Item = &'a Bytes>,

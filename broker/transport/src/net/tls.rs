@@ -21,10 +21,10 @@ pub use kafka_tls::session::{
     DecryptOutcome, RecordBuffer, Session, SessionError, Side, max_encrypted_bytes,
 };
 
-/// The maximum plaintext that is encrypted ahead of the socket.
+/// The maximum size of the plaintext that is encrypted before a send.
 pub const ENCRYPT_CHUNK_BYTES: usize = 64 * 1024;
-/// The maximum plaintext that is encrypted ahead while no other task needs the core. Larger chunks amortize
-/// the fixed cost of a send.
+/// Replaces `ENCRYPT_CHUNK_BYTES` while no other task needs the core. Larger chunks amortize the fixed cost
+/// of a send.
 pub const UNCONTENDED_ENCRYPT_CHUNK_BYTES: usize = 4 * ENCRYPT_CHUNK_BYTES;
 
 /// The TLS session of a client connection.

@@ -2,8 +2,8 @@
 //!
 //! The kernel numbers a socket's zero-copy sends, and reports their completion in the socket's error queue.
 //! Until then, their slices are retained here and stay charged to the memory budget. If the kernel reports
-//! that it copied anyway, because the device cannot read from user pages or the receiver is local, the
-//! connection reverts to ordinary sends.
+//! that it copied anyway, because the device cannot read from user pages or the receiver is local, a
+//! connection in `Auto` mode reverts to ordinary sends.
 //!
 //! Zero-copy saves the copy into the socket, which is over a third of a shard's time when it serves fetches.
 //! If the kernel copies anyway, a send costs nearly twice the CPU time of an ordinary one.

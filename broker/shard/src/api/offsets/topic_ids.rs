@@ -43,7 +43,8 @@ impl TopicNames {
     }
 }
 
-/// Whether the client may commit offsets of a topic, after [`TopicNames::fill`].
+/// Checks that the client may commit offsets of a topic. Call it after [`TopicNames::fill`], which leaves the
+/// name of an unknown topic id empty.
 pub(crate) fn check_commit(call: &Call, first_version_with_ids: i16, topic: &str) -> Result<(), ErrorCode> {
     if call.version >= first_version_with_ids && topic.is_empty() {
         return Err(ErrorCode::UNKNOWN_TOPIC_ID);

@@ -55,7 +55,8 @@ const FIRST_VERSION_WITH_STORAGE_ERRORS: i16 = 6;
 const FIRST_VERSION_WITH_RACKS: i16 = 11;
 const FIRST_VERSION_WITH_TOPIC_IDS: i16 = 13;
 const FIRST_VERSION_WITH_LEADER_HINTS: i16 = 16;
-/// A response uses at most this fraction (1/n) of a shard's request budget.
+/// A response uses at most this fraction (1/n) of a shard's request budget, or `RESPONSE_LIMIT_BYTES_MIN` if
+/// that is more.
 const RESPONSE_BUDGET_DIVISOR: u64 = 64;
 /// The minimum value of the budget-derived response size limit.
 const RESPONSE_LIMIT_BYTES_MIN: usize = 1 << 20;
@@ -320,8 +321,8 @@ async fn wait_for_bytes(
     matches!(runtime::timeout(remaining, select(select_all(waits), stopping)).await, Some(Either::Left(_)))
 }
 
-/// Trims the results to the limits. Shards divide the total by estimates and may each exceed it by a batch,
-/// but only the first batch of the response may do so (KIP-74).
+/// Trims the results to the limits. Each shard may exceed its estimated share of `max_bytes` by one batch,
+/// but only the first batch of the response may exceed a limit (KIP-74).
 fn apply_limits(results: &mut [ReadResult], max_bytes: usize, partition_max_bytes: impl Fn(usize) -> usize) {
     let mut remaining = max_bytes;
     let mut is_first = true;

@@ -71,7 +71,7 @@ impl ListedOffset {
     };
 
     /// Version 0 returns a list of starting offsets in descending order. Kafka lists segment base offsets,
-    /// whereas this broker adds only the log start offset.
+    /// whereas this broker lists only the offset found and the log start offset.
     fn old_style_offsets(self, max_num_offsets: i32) -> Vec<i64> {
         let offsets =
             [Some(self.offset), (self.log_start_offset < self.offset).then_some(self.log_start_offset)];

@@ -89,8 +89,8 @@ pub(crate) async fn handle(mut call: Call) -> HandlerResult {
     conversion.iter_mut().for_each(old_produce::ConvertedRequest::release_order_guard);
     let mut response = response_without_results(&request);
     response.throttle_time_ms = call.charge(QuotaKey::ProducerByteRate, call.frame_bytes() as f64);
-    // Appends that still need their records hold their own slices. Otherwise, the receive buffer can be
-    // reused during the sync.
+    // Lets the receive buffer be reused during the sync. Appends that still need their records hold their own
+    // slices.
     call.release_frame();
     let mut results = pending.await;
     if let Some(conversion) = conversion {
@@ -218,8 +218,8 @@ fn append_on(
 
 type RoutedAppend = Result<(ShardId, PartitionAppend), AppendFailure>;
 
-/// Resolves the owner of each batch. For versions with topic names, also returns the names, which known
-/// topics share with the metadata image.
+/// Resolves the owning shard of each batch. For versions with topic names, also returns the names. Those of
+/// known topics are shared with the metadata image.
 fn route(call: &Call, request: &ProduceRequest<'_>) -> (Few<RoutedAppend>, Few<Arc<str>>) {
     let image = call.shard.image();
     let mut names = Few::new();
@@ -239,7 +239,8 @@ fn route(call: &Call, request: &ProduceRequest<'_>) -> (Few<RoutedAppend>, Few<A
                 topic.and_then(|topic| partitions::find_leader_partition(&call.shard, topic, data.index));
             let stage = || partition_append(call, leader.map_err(AppendFailure::new)?, data);
             routed.push(match &data.records {
-                // An unauthorized client must not clear another client's recorded rejection.
+                // Unauthorized requests bypass `routing_rejections`, so that they cannot clear another
+                // client's entry.
                 Some(Records::Borrowed(bytes)) if topic.err().is_none_or(ErrorCode::is_retriable) => {
                     call.shard.broker.routing_rejections.guard((name, data.index), bytes, monotonic_ms, stage)
                 }

@@ -25,8 +25,8 @@ use crate::shard::Shard;
 const PARTITIONS_MAX: usize = 100_000;
 /// The maximum length of a member id, which fits a UUID.
 const MEMBER_ID_BYTES_MAX: usize = 36;
-/// The maximum number of acknowledgement runs (consecutive offsets with the same type) per request. A run
-/// takes one byte on the wire, but 24 in memory.
+/// The maximum number of acknowledgement runs (consecutive offsets with the same type) per request. A run can
+/// take as little as one byte on the wire, but takes 24 in memory.
 const RUNS_MAX: usize = 1 << 18;
 
 /// Authorizes and validates a request with `partitions` partitions, and returns its session key.

@@ -12,8 +12,8 @@ use super::{CloseReason, Driver, Request, RequestState};
 use crate::net::frames::{FRAME_BYTES_MIN, FrameLengths, Input, Step};
 use crate::net::shared_buffers::{RECEIVE_BUFFER_BYTES, SharedBuffer};
 
-/// After a frame of at least this size, the next receive into the shared buffer is short, so that little of a
-/// large frame is copied.
+/// After a frame of at least this size, the next receive into the shared buffer is limited to
+/// `SHORT_RECEIVE_BYTES`, so that little is copied if the next frame is large too.
 const LARGE_FRAME_BYTES: usize = 32 * 1024;
 const SHORT_RECEIVE_BYTES: usize = 4096;
 
@@ -96,7 +96,8 @@ impl Driver {
             Poll::Ready(Ok(received)) => {
                 self.on_received(received);
                 let filled = carry.len() + received;
-                // Lent frames bypass the budget, so copy them when it is low: copies wait for memory.
+                // Frames that borrow the buffer bypass the budget. When the budget is low, copy them instead,
+                // so that they wait for memory.
                 let can_lend = self.net.receive_buffers.may_lend()
                     && self.net.budget.has_available(RECEIVE_BUFFER_BYTES);
                 self.start_requests(match can_lend {
