@@ -8,10 +8,11 @@ use crate::types::Offset;
 /// Whole batches of a log.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ReadOutcome {
-    /// The batches exactly as they were appended. Each slice may hold several.
+    /// The batches in wire format. Each slice may hold several.
     pub slices: Few<Bytes>,
     /// Sum of the slices' lengths.
     pub bytes: usize,
-    /// The offset for the next read: the end of the last batch, or the requested offset if there is none.
+    /// The offset for the next read: the end of the last batch or, if there is none, the requested offset or
+    /// the end of a skipped gap.
     pub next_offset: Offset,
 }

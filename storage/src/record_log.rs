@@ -1,9 +1,10 @@
-//! A small durable log of opaque records, for state that is replayed in full at startup (the metadata log).
-//! Records are appended in atomic groups, and the log is periodically rewritten from a snapshot.
+//! A small durable log of opaque records, for state that is replayed in full at startup, such as the metadata
+//! log and checkpoints. Records are appended in atomic groups, and the log is periodically rewritten from a
+//! snapshot.
 //!
-//! The file is zero-filled ahead in steps, so that an append is a single in-place direct write with
-//! `O_DSYNC`. The next append rewrites the last block with the same leading bytes, so a torn write cannot
-//! damage earlier data.
+//! The file is extended with zeros in large steps, so that an append is usually a single in-place direct
+//! write with `O_DSYNC`. The next append rewrites the last block with the same leading bytes, so a torn write
+//! cannot damage earlier data.
 //!
 //! ```text
 //! block 0 (4096 bytes): magic "RECDLOG\0" (8), format version 1 (u32), CRC-32C of the 12 bytes before (u32), zeros

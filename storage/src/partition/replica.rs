@@ -76,8 +76,8 @@ impl<D: Disk> PartitionLog<D> {
         Ok(ReplicaAppend { base_offset, end_offset: last_offset.next(), commit })
     }
 
-    /// Checks that the log currently accepts these batches from the leader. Markers may use the reserved
-    /// space.
+    /// Checks that the log currently accepts these batches from the leader. Transaction markers may use the
+    /// reserved disk space.
     ///
     /// # Errors
     /// The store is not writable.
@@ -86,8 +86,8 @@ impl<D: Disk> PartitionLog<D> {
         self.inner.shared.check_writable(uses_reserve || batches.iter().all(|batch| batch.is_control()))
     }
 
-    /// The offset up to which the log can be read now: the log end, excluding the batches of commits whose
-    /// write has not started.
+    /// The offset up to which the log can be read now: the log end, excluding journaled batches whose commit
+    /// is not being written yet.
     pub fn readable_end(&self) -> Offset {
         let state = self.inner.state.borrow();
         let frozen = self.inner.shared.frozen_commit.get();

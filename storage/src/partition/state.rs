@@ -1,7 +1,7 @@
 //! The in-memory state of a partition's log.
 //!
 //! [`LogState`] exposes its fields read-only, and all changes go through its methods. In debug builds and in
-//! the simulator, `check_invariants` validates the state after each transition.
+//! the simulator, `check_invariants` validates the state after the main transitions.
 
 mod damage;
 mod lifecycle;
@@ -652,8 +652,8 @@ impl LogState {
         self.log.is_swapping = false;
     }
 
-    /// Replaces the closed segments `old`, which ended at `end`, with `new`, or just removes them unless
-    /// `is_kept`. Returns `new` with its revision.
+    /// Removes the closed segments `old`, which ended at `end`, and puts `new` in their place if `is_kept`.
+    /// Returns `new` with its revision.
     pub(crate) fn complete_swap(
         &mut self,
         old: Range<usize>,

@@ -1,5 +1,4 @@
-//! The in-memory tail of a partition: the locations of its recent batches in the journal's commit buffers. No
-//! I/O.
+//! The in-memory tail of a partition: the locations of its recent batches in the tail cache. No I/O.
 
 use crate::{clock::WallClockMs, types::Offset};
 use std::collections::VecDeque;

@@ -214,7 +214,7 @@ impl Transactions {
         self.aborted.drain(..self.aborted.partition_point(|aborted| aborted.marker_offset < end));
     }
 
-    /// First offset of the oldest transaction whose end is not below the high watermark.
+    /// First offset of the oldest transaction that has no marker below the high watermark.
     pub(crate) fn first_unstable(&self) -> Option<Offset> {
         self.unstable.first_key_value().map(|(start, _)| *start)
     }

@@ -118,7 +118,7 @@ pub trait Bucket {
         Box::pin(async { Ok(Vec::new()) })
     }
 
-    /// The names of the subdirectories of `directory`, which may contain no objects.
+    /// The names of the subdirectories of `directory`. Some of them may be empty.
     fn list_directories(&self, directory: &str) -> BucketFuture<Vec<String>>;
 
     /// Deletes the objects, complete or not. Missing objects are ignored.

@@ -1,8 +1,8 @@
 //! A chunk: an offset range of one partition, as batches in wire format followed by a footer. Performs no
 //! I/O.
 //!
-//! The batches form blocks, the unit of checksums and of caching. A chunk ends below the last stable offset,
-//! so each of its transactions has an outcome, although the marker may lie in a later chunk.
+//! The batches form blocks, the unit of checksums and of caching. A chunk's records are below the last stable
+//! offset, so each of its transactions has an outcome, although the marker may lie in a later chunk.
 
 use bytes::Bytes;
 use protocol::records::{BatchError, iter_batches};

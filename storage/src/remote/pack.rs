@@ -16,9 +16,9 @@ use crate::{Offset, TopicIdPartition, wire_struct};
 /// Identifies a pack and locates its index.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct PackId {
-    /// See [`PointId::owner`](super::RestorePointId::owner).
+    /// See [`RestorePointId::owner`](super::RestorePointId::owner).
     pub owner: u64,
-    /// See [`PointId::sequence`](super::RestorePointId::sequence).
+    /// See [`RestorePointId::sequence`](super::RestorePointId::sequence).
     pub sequence: u64,
     /// A random value that makes the name unique.
     pub nonce: u64,

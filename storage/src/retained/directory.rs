@@ -57,7 +57,7 @@ pub(crate) struct RetainedFiles<D: Disk> {
     damaged: RefCell<Vec<FileNumber>>,
     /// Whether [`UNVERIFIED_FILE`] exists.
     is_unverified: Cell<bool>,
-    /// The spans whose copy hit damaged data before their logs were open.
+    /// The spans that could not be copied because of damaged data, before their logs were open.
     pub failed_copies: RefCell<Vec<(TopicIdPartition, SegmentPosition)>>,
     /// Least recently used first.
     open_files: RefCell<Vec<OpenFile<D>>>,
@@ -320,7 +320,8 @@ impl<D: Disk> RetainedFiles<D> {
         let (file, index) = (self.last_file.get(), format::encode_index(&self.name(), spans));
         self.disk.create_dir_all(&self.directory).await?;
         self.disk.create_dir_all(&FileKind::Index.directory(&self.shard_dir)).await?;
-        // A rewrite needs free space, which a truncation may not have.
+        // Rewrite the tombstone log here if it has grown, because a rewrite needs free space, which may be
+        // lacking during a truncation.
         let records_max = self.tombstones.borrow().len() as u64 + OBSOLETE_TOMBSTONES_MAX;
         // An operator may have removed the directory while it had no data.
         let is_first = self.table().files().is_empty();

@@ -20,7 +20,8 @@ pub(crate) async fn fill<D: Disk>(disk: &D, file: &D::File, position: u64, bytes
         let tail = file.read_at(start + last_block as u64, BLOCK).await?;
         let (old, after) = tail.split_at((end - last_block).min(tail.len()));
         buffer[end..end + after.len()].copy_from_slice(after);
-        // A crash between the write and the truncation would leave a closed segment with the wrong length.
+        // Skip the last block if it is unchanged. A crash between its write and the truncation below would
+        // leave a closed segment with the wrong length.
         if *old == buffer[last_block..end] {
             len = last_block;
         }

@@ -10,7 +10,8 @@ use crate::types::{Offset, TopicIdPartition};
 
 /// A file that holds deleted records is drained after this delay, even under load.
 const ERASE_DELAY_MS: i64 = 15 * 60_000;
-/// The drain delay once most of a file is dead. Retention often deletes the rest in the meantime.
+/// The drain delay once most of a file's bytes belong to no span any more. Retention often deletes the rest
+/// in the meantime.
 const RECLAIM_DELAY_MS: i64 = 60_000;
 /// The age at which a file is drained in any case, because it also holds stale copies of flushed batches, for
 /// example of compacted topics.

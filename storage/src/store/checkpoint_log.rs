@@ -69,7 +69,7 @@ impl<D: Disk> CheckpointLog<D> {
         ))
     }
 
-    /// Makes the next rewrite record that the journal may be released up to `commit`.
+    /// Sets the commit up to which the checkpoints cover the journal. The next rewrite persists it.
     pub(crate) fn set_covered(&self, commit: u64) {
         self.covered.set(commit);
     }

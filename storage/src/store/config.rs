@@ -86,8 +86,8 @@ pub struct StoreConfig {
     pub cache_bytes: usize,
     /// Appends are rejected while the file system has less free space than this.
     pub low_space_bytes: u64,
-    /// Batches of at least this size are written once, directly to their segment. The journal holds only a
-    /// reference.
+    /// Batches of at least this size are written directly to their segment where possible. The journal then
+    /// holds only a reference.
     pub large_batch_bytes: usize,
     /// A log is busy while, on average, this much of its data is waiting for the disk.
     pub busy_log_bytes: u64,

@@ -39,7 +39,7 @@ pub struct Device {
     pub(super) waiters: Arc<()>,
     /// The commits that each shard may have in flight.
     commits: Arc<Window>,
-    /// One permit per byte, divided by the window's size.
+    /// An operation takes one permit per byte, divided by the size of `window`.
     pub(super) reads: Semaphore,
     pub(super) writes: Semaphore,
     /// One permit per flusher round that syncs many logs.

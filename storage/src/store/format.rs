@@ -19,7 +19,7 @@ impl<D: Disk> ShardStore<D> {
         if self.format_version() == version {
             return Ok(());
         }
-        // A flush in progress has built its checkpoints in the former format.
+        // Wait for any flush in progress, which has built its checkpoints in the former format.
         let lock = self.shared.maintenance.lock().await;
         self.shared.format_version.set(version);
         for log in self.shared.logs.borrow().iter().flatten() {

@@ -16,8 +16,9 @@ use std::{ops::ControlFlow, rc::Rc};
 const LOGGER: &str = "storage::partition::load_index";
 
 impl<D: Disk> LogInner<D> {
-    /// Uses `read_at` to read from a batch at or before the one that contains `offset`, and also returns its
-    /// position. An index entry that does not point at its batch causes a rebuild of the index.
+    /// Uses `read_at` to read from a batch at or before the one that contains `offset`. Returns the position
+    /// of the read, and the data. An index entry that does not point at its batch causes a rebuild of the
+    /// index.
     pub(crate) async fn read_via_index(
         &self,
         segment: &SegmentMeta,

@@ -21,8 +21,8 @@ impl<D: Disk> PartitionLog<D> {
         offset < state.log_start && offset >= state.visible_start() && self.skip_remote_gap(offset) == offset
     }
 
-    /// Maps an offset between the last chunk and the local start to the local start. `log repair` leaves such
-    /// a gap, and so does a restore if uploads were disabled.
+    /// Maps an offset between the last chunk and the local start to the local start. `brokerctl log repair`
+    /// leaves such a gap, and so does a restore if uploads were disabled.
     pub(crate) fn skip_remote_gap(&self, offset: Offset) -> Offset {
         let state = self.inner.state.borrow();
         let is_in_gap = offset < state.log_start

@@ -166,7 +166,7 @@ impl<D: Disk> LogInner<D> {
         };
         let mut scanned_bytes = 0;
         // A remainder of less than a block is usually padding, but may hold small batches. In format version
-        // 1, the journal has those too. If a later segment exists, this one must be scanned completely.
+        // 1, the journal also has those batches, so the remainder is scanned only if a later segment exists.
         let scan_threshold = if segments.is_empty() && !has_integrity_checkpoints { BLOCK as u64 } else { 1 };
         let scan_threshold = scan_threshold.min(self.shared.config.large_batch_bytes as u64);
         let has_more = |active: &SegmentMeta| active.size - self.active_bytes() >= scan_threshold;
@@ -206,8 +206,8 @@ impl<D: Disk> LogInner<D> {
             };
             if !is_contiguous {
                 if is_trusted || segment.size == 0 {
-                    // A crash leaves only segments that the journal reaches, because commits are released
-                    // only after a checkpoint.
+                    // A segment left by a crash never starts beyond `journal_end`, because the journal
+                    // releases commits only after a checkpoint.
                     let is_unexplained =
                         segment.size > 0 && segment.base_offset > written_end.max(journal_end);
                     is_stale |=
@@ -430,7 +430,8 @@ impl<D: Disk> LogInner<D> {
         Ok(())
     }
 
-    /// Discards the spans left by a deletion or truncation, and those that the journal replays.
+    /// Discards the log's spans in retained files that lie outside the recovered segments: those left by a
+    /// deletion or truncation, and those whose batches are replayed from the journal.
     async fn trim_spans(&self) -> Result<(), StorageError> {
         let (start, end, quarantines) = {
             let state = self.state.borrow();

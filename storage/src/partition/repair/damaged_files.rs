@@ -91,8 +91,8 @@ impl<D: Disk> ShardStore<D> {
         self.checkpoint_log(&log.inner, |state| state.accept_loss(lost)).await
     }
 
-    /// Accepts the loss of an incomplete log's end, and appends the later salvaged batches. Used for a
-    /// partition's only replica.
+    /// Accepts the loss of an incomplete log's tail, and appends the salvaged batches that follow the lost
+    /// records. Used for a partition's only replica.
     ///
     /// # Errors
     /// As [`resume_incomplete`](Self::resume_incomplete).

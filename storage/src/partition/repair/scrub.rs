@@ -10,8 +10,8 @@ use protocol::records::iter_batches;
 
 impl<D: Disk> PartitionLog<D> {
     /// Verifies the first segment that begins at or after `from` and its transaction index, and marks a
-    /// damaged segment as corrupt. `throttle` is awaited with the size of each read. Returns the `from` for
-    /// the next call, or `None` if there is no such segment.
+    /// damaged segment as corrupt. `throttle` is awaited with the size of each sequential read of the
+    /// segment. Returns the `from` for the next call, or `None` if there is no such segment.
     ///
     /// # Errors
     /// The log is not available, or a file cannot be opened.

@@ -125,9 +125,9 @@ impl LogState {
         (self.log.last_commit, self.log.is_dirty) = (0, false);
     }
 
-    /// Completes recovery, once all recovered data is durable. The journal continues after `last_commit`.
-    /// Higher commit numbers are reused if a power failure dropped unsynced commits or the number of shards
-    /// has changed.
+    /// Completes recovery, once all recovered data is durable. The journal continues after `last_commit`, so
+    /// `journal_from` is capped there. It can be higher if a power failure dropped unsynced commits or the
+    /// number of shards has changed.
     pub(crate) fn finish_recovery(&mut self, last_commit: u64) {
         let log = &mut self.log;
         log.durable_end = log.log_end;

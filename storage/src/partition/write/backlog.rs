@@ -1,4 +1,5 @@
-//! Detects busy logs: those whose average backlog justifies a synced write of their own. No I/O.
+//! Detects busy logs: those whose average backlog justifies bypassing the journal with a synced write to
+//! their segment. No I/O.
 
 /// The maximum ratio of the backlog threshold to the mean batch size for a busy log. Smaller batches gain
 /// little, because each costs a buffer and a journal entry on either path.
@@ -16,7 +17,8 @@ pub(crate) struct Backlog {
 }
 
 impl Backlog {
-    /// Takes a sample before a batch is appended. Returns whether the mean backlog has reached `threshold`.
+    /// Takes a sample before a batch is appended. Returns whether the log is busy: the mean backlog has
+    /// reached `threshold`, and the batches are large enough.
     pub(crate) fn sample(&mut self, batch_bytes: u64, threshold: u64) -> bool {
         // Capped, so that a single stall of the disk does not dominate the average.
         let smooth = |mean: u64, sample: u64| {

@@ -56,7 +56,8 @@ impl<D: Disk> LogInner<D> {
             true => Bypass::Large,
             false => Some(Bypass::Grouped).filter(|_| is_busy && !state.has_gaps)?,
         };
-        // A segment with holes is not preallocated, so the attempt would only copy the log's other batches.
+        // A segment with holes is not preallocated, so a bypass would fail and only trigger an early write of
+        // the log's journaled batches.
         let has_holes = state.segments.last().is_some_and(|active| self.has_spans_from(active, 0));
         (!has_holes || size as u64 > shared.journal.payload_bytes_max()).then_some(bypass)
     }
@@ -98,8 +99,8 @@ impl<D: Disk> LogInner<D> {
         Ok(Some(StagedLargeBatch { added: AddedEntry { commit, location }, bypass, end, buffer }))
     }
 
-    /// Whether a commit would have to wait for more than the batch's own write, and hold up all logs of the
-    /// shard.
+    /// Whether a bypass would make the commit, and thus all logs of the shard, wait for more than the batch's
+    /// own write.
     fn would_stall_commit(&self, state: &LogState, bypass: Bypass) -> bool {
         let journaled_bytes = state.unwritten_bytes.saturating_sub(state.backlog.bytes);
         !state.has_pending_large_batch()

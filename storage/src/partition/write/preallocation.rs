@@ -1,7 +1,7 @@
 //! Preallocates and releases space at the end of the active segment.
 //!
-//! [`store::reservations`](crate::store::reservations) limits the sum over all logs. Everything here requires
-//! the log's [`WriteGuard`].
+//! [`store::reservations`](crate::store::reservations) limits the sum over all logs. Changing a file's length
+//! requires the log's [`WriteGuard`].
 
 use super::flush::WriteGuard;
 use crate::disk::{BLOCK, Disk, DiskFile};
@@ -132,7 +132,8 @@ impl<D: Disk> LogInner<D> {
 
     /// Releases up to about `bytes_max` of the preallocated space. Returns the number of bytes released.
     ///
-    /// Only the last step is synced: shutdown then has nothing to trim, and recovery expects no excess data.
+    /// The file is synced only when the last of that space is released: shutdown will then neither trim nor
+    /// sync the excess, and recovery expects none after a clean shutdown.
     pub(crate) async fn release_reserved(
         &self,
         _write_guard: &WriteGuard<'_, D>,

@@ -98,9 +98,10 @@ impl<D: Disk> ShardStore<D> {
         self.truncate(id, TruncationTarget::At(to)).await.map(drop)
     }
 
-    /// Like [`truncate_to`](Self::truncate_to) `limit`, but if compaction has left a gap there, truncates to
-    /// the start of the gap, or to `floor`. Readers could not reach the end of a log that ends in a gap. Does
-    /// nothing if retention has passed `limit`. Returns the log end offset.
+    /// Like [`truncate_to`](Self::truncate_to), with `limit` as the target. If compaction has left a gap
+    /// there, truncates to the start of the gap, but not below `floor`, because readers could not reach the
+    /// end of a log that ends in a gap. Does nothing if retention has passed `limit`. Returns the log end
+    /// offset.
     ///
     /// # Errors
     /// As [`truncate_to`](Self::truncate_to).
@@ -204,8 +205,8 @@ impl<D: Disk> ShardStore<D> {
         Ok(result.map(|()| log.state.borrow().log_end)?)
     }
 
-    /// Writes the checkpoint that commits the truncation. From then on, the log ends there regardless of its
-    /// files.
+    /// Writes the checkpoint that commits the truncation. From then on, the log ends at `plan.end` regardless
+    /// of its files.
     async fn commit_truncation(
         &self,
         log: &Rc<LogInner<D>>,

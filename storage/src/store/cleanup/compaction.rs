@@ -29,8 +29,8 @@ impl<D: Disk> ShardStore<D> {
         now_ms: ValidatedWallClockMs,
     ) -> Result<Option<CleanReport>, StorageError> {
         self.shared.cleaner_checked_ms.set(self.shared.now_ms.get());
-        // An interrupted migration restarts from checkpoints that list the current segments, so these must
-        // not change.
+        // After a crash, a change of the shard count restarts from checkpoints that list the current
+        // segments, so those segments must not change.
         if self.shared.flags.migrating.get() {
             return Ok(None);
         }

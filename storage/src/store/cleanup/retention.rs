@@ -36,8 +36,8 @@ impl<D: Disk> ShardStore<D> {
         now_ms: ValidatedWallClockMs,
     ) -> Result<RetentionReport, StorageError> {
         let mut report = RetentionReport::default();
-        // An interrupted migration restarts from checkpoints that list the current segments, so these must
-        // not change.
+        // After a crash, a change of the shard count restarts from checkpoints that list the current
+        // segments, so those segments must not change.
         if self.shared.flags.migrating.get() {
             return Ok(report);
         }

@@ -58,8 +58,8 @@ impl Spares {
         Some((*log, spares.files.pop_front()?))
     }
 
-    /// Expires the segments that were filled at least `window_ms` ago. Removes and returns the files that
-    /// become surplus.
+    /// Stops counting the segments that were filled at least `window_ms` ago. Removes and returns the files
+    /// that become surplus.
     pub(crate) fn expire(&mut self, now_ms: MonotonicMs, window_ms: i64) -> Vec<(LogIndex, Spare)> {
         let mut surplus = Vec::new();
         self.by_log.retain(|log, LogSpares { filled_ms, files }| {

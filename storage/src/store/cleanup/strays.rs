@@ -69,8 +69,9 @@ pub async fn remove_deleted_partitions<D: Disk>(
 }
 
 impl<D: Disk> Shared<D> {
-    /// Frees the name of a directory for partition `id`, if another topic has it or its topic id cannot be
-    /// read. Returns whether the directory exists and belongs to `id`.
+    /// Frees the name of a directory for partition `id`, if a deleted or unknown topic has it or its topic id
+    /// cannot be read. Fails if another existing topic has it. Returns whether the directory exists and
+    /// belongs to `id`.
     pub(crate) async fn claim_directory_name(
         &self,
         directory: &Path,

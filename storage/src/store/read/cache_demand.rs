@@ -1,7 +1,8 @@
 //! An estimate of the cache size that readers need. Performs no I/O.
 //!
 //! Memory that is used for the first time costs a page fault, and memory that is reused soon is faster. So
-//! the cache stays small, and grows towards its limit only while readers lag by more than half of it.
+//! the cache stays small, and grows towards its limit only while readers lag by more than half of its current
+//! size.
 
 use crate::clock::MonotonicMs;
 
