@@ -191,7 +191,8 @@ fn has_format(path: &Path) -> Result<bool, DataDirError> {
         Ok(Some(found)) if found <= FormatVersion::NEWEST => Ok(true),
         Ok(Some(FormatVersion(found))) => Err(DataDirError::NewerFormat { path: path.to_owned(), found }),
         Err(error) if !is_missing => Err(io_error(error)),
-        // The metadata log has the version, which is raised again before any partition is opened.
+        // The metadata log also records the version, and the file is raised to it before any partition is
+        // opened.
         _ if path.join("metadata.log").exists()
             || ["shards", "topics"].iter().all(|name| path.join(name).is_dir()) =>
         {

@@ -66,7 +66,7 @@ pub struct ShardTask {
     pub bucket: Option<Box<dyn Bucket + Send>>,
     /// The queue of the metrics that clients push.
     pub client_metrics: Arc<Collector>,
-    /// The link to the HTTP threads.
+    /// The state shared with the HTTP threads.
     pub http: Arc<HttpShared>,
     /// One socket for each listener.
     pub kafka: Vec<TcpListener>,
@@ -82,8 +82,8 @@ pub struct ShardTask {
     pub connection_count: Arc<AtomicUsize>,
     /// The connection limits by client address.
     pub per_ip: Option<Arc<PerIpLimits>>,
-    /// Fails startup if the cluster has ACLs but no authorizer. The authorizer is off by default, which must
-    /// not expose a secured cluster.
+    /// Fails startup if the cluster has ACLs but no authorizer. The authorizer is off by default, and
+    /// omitting the setting must not expose a secured cluster.
     pub rejects_unenforced_acls: bool,
     /// Runs in the background once the shard listens.
     pub on_listening: Option<Hook>,

@@ -69,7 +69,7 @@ pub(super) fn open(config: &Config) -> Result<(Locks, DataDirs), Error> {
         Some(list) => list,
         None if extras.is_empty() => return Ok((Locks(locks), dirs)),
         None => {
-            // The node id must be durable before a marker refers to it.
+            // The list's `node` UUID must be durable before a marker refers to it.
             let list = DirectoryList { node: Uuid::new_v4(), directories: Vec::new() };
             list.write(primary).map_err(dir_error(primary))?;
             list
@@ -221,7 +221,8 @@ fn set_up(list: &mut DirectoryList, path: &Path) -> Result<DirectoryMarker, Erro
     Ok(marker)
 }
 
-/// Makes the controller treat the whole node as restored, so that it trusts none of its replicas.
+/// Makes the controller treat the whole node as restored from a backup, and trust none of the node's
+/// replicas.
 fn clear_registration(primary: &Path) -> io::Result<()> {
     let Some(stored) = identity::read(primary)? else { return Ok(()) };
     identity::write(primary, &Identity { registration: 0, pending_registration: 0, ..stored })

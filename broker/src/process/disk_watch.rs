@@ -64,7 +64,7 @@ pub(super) fn find_hung(paths: Vec<PathBuf>, timeout: Duration) -> io::Result<Ve
         let done = done.clone();
         spawn(move || {
             if DirectoryMarker::exists_in(&path) {
-                // Opening the directory reports errors.
+                // Errors are reported later, when the directory is opened.
                 let _ = write_check(&path)();
             }
             let _ = done.send(path);
@@ -121,7 +121,7 @@ fn spawn(work: impl FnOnce() + Send + 'static) -> io::Result<()> {
 }
 
 /// Closes all network connections and stops listening. The kernel does so only after the last thread has
-/// exited, which a thread blocked on a hung disk cannot do. Clients and other nodes would keep waiting.
+/// exited, and a thread blocked on a hung disk cannot exit, so clients and other nodes would keep waiting.
 pub(super) fn disconnect() {
     let entries = fs::read_dir("/proc/self/fd").into_iter().flatten().flatten();
     let descriptors = entries.filter_map(|entry| entry.file_name().to_str()?.parse::<i32>().ok());

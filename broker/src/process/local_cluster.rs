@@ -204,7 +204,8 @@ fn can_join(config: &Config) -> bool {
 }
 
 /// Resolves an automatic `zookeeper_listen` to `port`. `zookeeper.connect` is not an opt-in to an
-/// unauthenticated port, so a secured broker opens it only if it has a security protocol.
+/// unauthenticated port, so a secured broker opens the port only if `zookeeper_security_protocol` is not
+/// plaintext.
 fn serve_zookeeper_at(config: &mut Config, port: u16) {
     if config.zookeeper_listen == ZookeeperListen::Auto {
         config.zookeeper_listen = match config.allows_anonymous_access()
@@ -233,7 +234,7 @@ fn ensure_private_dir(shared_dir: &Path, user: u32) -> io::Result<()> {
 }
 
 /// Picks a free port for the internal listener. The port is reused across restarts, so it lies below the
-/// ephemeral range, where any outgoing connection could take it.
+/// ephemeral range, whose ports any outgoing connection could take.
 fn free_port(members: &[Member]) -> io::Result<u16> {
     let is_free = |port: &u16| {
         members.iter().all(|member| member.address.port != *port)

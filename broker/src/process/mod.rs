@@ -1,7 +1,7 @@
 //! Startup, supervision and shutdown of the broker process.
 //!
-//! - `server`: the order of startup and shutdown; `preflight`: the checks before it; `summary`: what it
-//!   prints;
+//! - `server`: the order of startup and shutdown; `preflight`: the checks before startup; `summary`: the text
+//!   printed once the broker is ready;
 //! - `bootstrap_servers`: finds the controllers' ids; `initial_topics`: creates configured topics;
 //! - `pending_users`: creates the users that the container image's tools have recorded;
 //! - `plan`, `cores`: how the configuration maps to this machine's cores, memory and file descriptors;

@@ -151,7 +151,8 @@ impl Preflight {
             ));
         }
         problems.record(config.extra_data_dirs.0.iter().try_for_each(|path| super::sequence::check(path)));
-        // A node that has started before leaves a failed directory offline.
+        // A node that has started before runs with a failed directory offline, so this is fatal only for a
+        // new node.
         let mut offline: Vec<_> = config
             .extra_data_dirs
             .0

@@ -186,8 +186,8 @@ fn bind_optional(setting: &'static str, address: &Option<HostPort>) -> Result<Op
         .transpose()
 }
 
-/// Binds the first free port from the default on, because brokers on one machine have the same default admin
-/// port.
+/// Binds the first free port at or above the default, because brokers on one machine have the same default
+/// admin port. After `ATTEMPTS` ports, it lets the kernel choose one.
 fn bind_next_free(default: &HostPort) -> io::Result<Listeners> {
     const ATTEMPTS: usize = 100;
     for port in (default.port..=u16::MAX).take(ATTEMPTS).chain([0]) {

@@ -31,7 +31,8 @@ impl Notifier {
             };
             Some((UnixDatagram::unbound().ok()?, address.ok()?))
         });
-        // systemd restarts the service after the full timeout. A third of it tolerates two missed pings.
+        // systemd restarts the service after the full timeout. Pinging at a third of it leaves room for a
+        // missed ping.
         let watchdog_interval = watchdog_us
             .filter(|_| target.is_some())
             .and_then(|text| text.parse().ok())

@@ -134,7 +134,7 @@ impl DirectDisk {
         }
     }
 
-    /// Runs `work` on the executor's helper thread.
+    /// Runs `work` on glommio's helper thread, or on the fallback's `ordered` I/O thread.
     async fn offload<R: Send + 'static>(&self, work: impl FnOnce() -> R + Send + 'static) -> R {
         match &self.backend {
             Backend::Glommio(_) => {

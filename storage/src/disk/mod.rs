@@ -152,7 +152,7 @@ pub trait Disk: Clone + 'static {
     async fn remove(&self, path: &Path) -> DiskResult<()>;
     /// Removes a file, or a directory with its files, after a delay and incrementally, because freeing a lot
     /// of space in one step can stall all other writes. The path must already be renamed to mark it as
-    /// deleted, because it may survive a crash.
+    /// deleted, because a crash may leave it behind.
     async fn remove_in_background(&self, path: &Path) -> DiskResult<()>;
     /// Removes an empty directory.
     async fn remove_dir(&self, dir: &Path) -> DiskResult<()>;

@@ -65,7 +65,8 @@ pub(super) fn sync_file_system(dir: &Path) -> io::Result<()> {
     if unsafe { libc::syncfs(dir.as_raw_fd()) } != 0 {
         return Err(io::Error::last_os_error());
     }
-    // Without a journal, ext4 flushes the device cache before it waits for the last inodes and directories.
+    // Flush again: without a journal, ext4's `syncfs` flushes the device cache before it waits for the last
+    // inodes and directories.
     dir.sync_all()
 }
 

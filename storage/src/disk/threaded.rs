@@ -2,8 +2,8 @@
 //!
 //! Buffered files are as durable as direct ones, because the same syncs and O_DSYNC writes precede an
 //! acknowledgment. Two more steps keep recovery from trusting data that is only in the page cache: the file
-//! system is synced at startup, and a file's cached pages are dropped after a failed write or sync, which
-//! marks them clean.
+//! system is synced at startup, and a file's cached pages are dropped after a failed write or sync, because
+//! the kernel marks them clean despite the failure.
 
 use super::{
     BLOCK, BufferPool, IoBuf, OpenMode, descriptors::open_with_retry, io_threads::IoThreads, open::FILE_MODE,
@@ -25,7 +25,7 @@ use std::{
 /// The maximum number of threads, and thus the queue depth, in each of a shard's `commits` and `background`
 /// pools.
 const THREADS_MAX: usize = 16;
-/// Synced writes of at least this size are evicted from the page cache immediately. The shard has its own
+/// O_DSYNC writes of at least this size are evicted from the page cache immediately. The shard has its own
 /// cache, and reusing these pages costs far less than touching new ones.
 const UNCACHED_WRITE_BYTES: usize = 256 << 10;
 const PROBE_FILE: &str = ".probe-direct";

@@ -43,7 +43,7 @@ pub(super) struct SealedCommit<F> {
 }
 
 /// The minimum size of a large commit. While any recent commit was large, new commits take their buffers from
-/// a chunk.
+/// a chunk (a shared buffer of `CHUNK_BYTES`), if `uses_chunks` is set.
 const LARGE_COMMIT_BYTES: usize = 32 << 10;
 /// A chunk is used until fewer bytes than this remain.
 const CHUNK_REMAINDER_BYTES_MIN: usize = 256 << 10;

@@ -159,10 +159,10 @@ impl<D: Disk> Journal<D> {
         *self.inner.observer.borrow_mut() = Some(Box::new(observer));
     }
 
-    /// Copies an entry, whose payload is the concatenation of `parts`, into the open commit, which is written
-    /// as soon as the previous one is done. `patch` may edit the copy in place, and must not call the
-    /// journal. After patching, a batch must have a valid CRC: the journal derives its checksum from it, so
-    /// recovery would treat a wrong one as damage.
+    /// Copies an entry, whose payload is the concatenation of `parts`, into the open commit, which is
+    /// normally written as soon as the previous one is done. `patch` may edit the copy in place, and must not
+    /// call the journal. After patching, a batch must have a valid CRC: the journal derives its own checksum
+    /// from that CRC, so recovery would treat a wrong one as damage.
     ///
     /// The entry is not durable yet: wait for [`Journal::durable`] or for [`JournalEvent::Done`].
     pub fn add_entry(

@@ -182,8 +182,8 @@ impl<F> Ring<F> {
         self.used.len() + self.ready.len() + self.retired.len() + self.preparing
     }
 
-    /// Returns the next maintenance task. Recycling has priority. The ring grows when no file is ready and
-    /// the current one is half full.
+    /// Returns the next maintenance task. Recycling has priority. The ring grows when no file is ready, and
+    /// either the current file is missing or over half full, or an entry was rejected.
     pub(crate) fn next_task(&mut self, config: &JournalConfig) -> Option<MaintenanceTask<F>> {
         if let Some(recycle) = self.next_recycle_task(config) {
             return Some(recycle);
@@ -201,7 +201,7 @@ impl<F> Ring<F> {
             .filter(|capacity| self.find_ready_file(*capacity).is_none())?;
         let replaced = RetiredFile::new(self.ready.pop_back()?, false);
         self.preparing += 1;
-        // Other entries may reach the file before the large one is retried.
+        // Add room for other entries, which may reach the file before the large one is retried.
         Some(MaintenanceTask::Oversize(replaced, self.take_file_seq(), capacity + config.file_bytes))
     }
 

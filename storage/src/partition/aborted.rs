@@ -135,8 +135,8 @@ impl<D: Disk> PartitionLog<D> {
     ) -> Result<Vec<AbortedTxnEntry>, ReadError> {
         let has_aborted = {
             let state = self.inner.state.borrow();
-            // A repair omits the records below the local start, so the chunk footer is authoritative for
-            // them.
+            // A repair omits the records below the local log start, so in a tiered log their aborted
+            // transactions must come from the chunk footer.
             if state.config.tiering.is_some() {
                 state.check_read(from)?
             } else {
@@ -316,7 +316,8 @@ impl<D: Disk> LogInner<D> {
         }
     }
 
-    /// Writes a rebuilt index, unless the log's files have changed since `swaps` or are being changed.
+    /// Writes a rebuilt index, unless the log's files are being changed, or have changed since its swap count
+    /// was `swaps`.
     async fn persist_rebuilt_txn_index(
         &self,
         segment: &SegmentMeta,

@@ -55,8 +55,7 @@ impl LeaderEpochCache {
     }
 
     /// Returns the cache as presented to clients. `leadership_epoch` is set if this broker leads the
-    /// partition. Until a batch is appended in that epoch, it starts and ends at the log end offset
-    /// (KIP-320).
+    /// partition. Until it has a batch, that epoch starts and ends at the log end offset (KIP-320).
     ///
     /// Kafka stores such an entry when a broker becomes leader. Here it is derived instead: the metadata has
     /// the epoch and no other epoch can append, so the result is the same after a restart or a truncation.

@@ -64,7 +64,7 @@ pub(super) struct Router {
 /// Receives the responses and events of all clusters.
 struct Client {
     connection: Rc<ZnodeConnection>,
-    /// The other clusters' chroots to add to the response of the outstanding request.
+    /// The other clusters' chroots to add to the response to the outstanding request.
     mounts: RefCell<Option<Mounts>>,
 }
 

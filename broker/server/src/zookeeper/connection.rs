@@ -263,8 +263,8 @@ fn complete_frames(buffer: &[u8], bytes_max: u32) -> Result<CompleteFrames, Clos
     Ok(complete)
 }
 
-/// Connects a new client to the tree. Waits a third of the session timeout, after which the client tries
-/// another server.
+/// Connects a new client to the tree. Waits at most a third of the session timeout, after which the client
+/// tries another server.
 async fn find_tree(shard: &Rc<Shard>, connect_request: &[u8]) -> Result<Upstream, CloseReason> {
     let requested_ms =
         ConnectRequest::read(&mut Reader::new(connect_request)).map_or(0, |request| request.timeout_ms);

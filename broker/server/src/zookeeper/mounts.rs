@@ -1,5 +1,5 @@
-//! Adds the chroots of [other local clusters](super::chroots) to responses about their ancestors, whose own
-//! tree does not contain them.
+//! Adds the chroots of [other local clusters](super::chroots) to responses about their ancestor znodes,
+//! because the tree that serves an ancestor does not contain those chroots.
 
 use std::borrow::Cow;
 

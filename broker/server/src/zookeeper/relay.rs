@@ -116,11 +116,11 @@ pub async fn connect(shard: &Rc<Shard>, node: BrokerId) -> Option<RelayHandle> {
     Some(RelayHandle { relay })
 }
 
-/// Closes the link when its peer no longer leads the tree. A hung node does not close it, so its clients
-/// would wait until their sessions expire.
+/// Closes the link when its peer no longer leads the tree. A hung peer does not close the link, so the
+/// relayed clients would otherwise wait until their sessions expire.
 async fn close_on_leader_change(shard: Rc<Shard>, relay: Rc<RelayLink>) {
     while !relay.is_closed.get() {
-        // A running node gets one interval to send its last responses.
+        // A former leader that is still running gets one interval to send its last responses.
         let was_leader = location::current(&shard) == Some(TreeLocation::Remote(relay.link.peer()));
         runtime::sleep(LEADER_CHECK_INTERVAL).await;
         if !was_leader {

@@ -102,8 +102,8 @@ fn select_batches<D: Disk>(
         let fits =
             bytes_before + batch.size() <= params.max_bytes || (bytes_before == 0 && params.at_least_one);
         selection.is_full = !is_skipped && (!fits || last_offset >= params.upper);
-        // Damaged offsets could make a batch look skipped or out of reach, and a reader would never get past
-        // it.
+        // Also verify batches that appear to precede `from`, and a first batch that appears to reach `upper`:
+        // their offsets may be damaged, and a reader would never get past them.
         if !selection.is_full || bytes_before == 0 && fits {
             let following = &bytes[selection.end + batch.size()..];
             selection.error =
@@ -249,7 +249,7 @@ impl<D: Disk> PartitionLog<D> {
             };
             let read = SegmentRead::open(log, &segment, is_active, swaps, max_bytes).await.ok()?;
             let bytes = read.oversized_batch_bytes(None, from, max_bytes).await.ok()??;
-            // The header has not been verified.
+            // Clamp the size, because the header has not been verified.
             Some(bytes.min(segment.size as usize))
         };
         Box::pin(probe).await.unwrap_or(0)

@@ -17,7 +17,7 @@
 //!
 //! The first batch of a leader epoch is also retained, even if empty, so that a replica that copies the log
 //! finds the start of the epoch. If elected leader, that replica would otherwise accept a follower's
-//! uncommitted records of the previous epoch within the gap.
+//! uncommitted records of the previous epoch at the offsets that compaction removed.
 //!
 //! The `transactions` module has the rules for transactional batches.
 

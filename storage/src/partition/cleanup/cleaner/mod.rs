@@ -4,8 +4,8 @@
 //! A pass over a log has two phases. The first reads the *dirty* section, which was appended since the last
 //! pass, and builds a bounded map from each key to its latest offset. The second copies the closed segments
 //! from the log start to the end of the mapped range, omitting superseded records and merging small segments.
-//! Batches keep their offsets, sequence numbers and framing. The pass then checkpoints one offset, below
-//! which the log is clean: each key occurs only once.
+//! Batches keep their offsets, sequence numbers and framing. The pass then checkpoints the end of the mapped
+//! range, below which the log is clean: each key occurs only once.
 //!
 //! CPU work runs in pieces on background threads ([`CleanerHost`]); the shard only performs the I/O. New
 //! segments are written to temporary files and replace the old ones by an atomic rename; see `swap`.

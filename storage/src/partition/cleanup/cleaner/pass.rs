@@ -483,7 +483,8 @@ impl<D: Disk, H: CleanerHost> Pass<'_, D, H> {
             if new.needs_modification_time() {
                 self.shared().disk.set_modified(&path, new.modified_ms).await?;
             }
-            // Aborted transactions without batches leave the index, even though their markers remain.
+            // Aborted transactions with no batches left are dropped from the index, even though their markers
+            // remain.
             let had_batches = self.filter_state.borrow_mut().take_aborted_with_batches();
             let aborted =
                 aborted.iter().filter(|entry| had_batches.binary_search(&entry.marker_offset).is_ok());

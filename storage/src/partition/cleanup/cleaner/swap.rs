@@ -180,7 +180,8 @@ impl<D: Disk> LogInner<D> {
             ..segment
         };
         let shared = &self.shared;
-        // If recovery completes the swap, it must not find spans of the old segments.
+        // Copy the old segments' data out of retained files first: if recovery completes the swap, it must
+        // not find retained spans of those segments.
         self.drain(SegmentPosition::new(old[0].base_offset, 0)..SegmentPosition::new(end, 0)).await?;
         shared.retained.sync_tombstones().await?;
         let _lock = shared.maintenance.lock().await;

@@ -75,7 +75,7 @@ impl<D: Disk> SegmentWriter<D> {
         for batch in batches {
             let indexed = IndexedBatch { position: self.segment.size, ..*batch };
             self.index.add_batch(self.segment.base_offset, indexed, self.index_interval_bytes);
-            // The caller copies the append times from the source segments.
+            // The caller copies `created_ms` and `modified_ms` from the source segments.
             self.segment.add_batch(batch.size, batch.max_timestamp, 0);
         }
         self.pending.extend_from_slice(bytes);
