@@ -33,7 +33,8 @@ pub fn recoveries_before(index: u64) -> u64 {
 /// Finds a topic of `earlier` whose creation or later changes are missing from `later`, which shows that
 /// their histories have diverged.
 pub fn find_lost_topic<'a>(earlier: &'a MetadataImage, later: &MetadataImage) -> Option<&'a str> {
-    // The limit has a margin, because an id leaves the set of deleted topics when it is created again.
+    // Whether `later` cannot have evicted a deletion. Half of `DELETIONS_MAX` leaves a margin, because the
+    // set also shrinks when a topic is created again with a deleted id.
     let has_all_deletions =
         earlier.format_version() >= FormatVersion::V3 && later.deleted_topics().len() < DELETIONS_MAX / 2;
     let is_lost = |topic: &TopicImage| match later.topic_by_id(topic.id) {

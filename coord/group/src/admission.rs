@@ -73,8 +73,8 @@ impl GroupCoordinator {
         let claimed_bytes = if pool == Pool::Offsets { claim.offset_bytes } else { claim.record_bytes };
         let claimant =
             Claimant { claimed_bytes, is_permanent: !claim.is_transactional, ..self.claimant(group_id) };
-        // Once the request has been granted something, the group's size no longer matches what was charged
-        // for it.
+        // Report the group's usage only for the first claim on each pool: afterwards, it lacks the memory
+        // that this request has already been granted.
         let is_first = !std::mem::replace(&mut claim.has_requested[pool as usize], true);
         let usage = || is_first.then(|| self.group_usage(pool, group_id));
         self.memory.shard.admits(pool, growth, claimant, usage, self.now.monotonic)
@@ -99,7 +99,7 @@ impl GroupCoordinator {
             <= self.memory.shard.limit_bytes(Pool::Members) / 2
     }
 
-    /// Rejects a subscription that could never fit, before it is copied.
+    /// Whether a subscription of `bytes` could ever fit. Checked before the subscription is copied.
     pub(super) fn admits_subscription(&self, group_id: &str, bytes: usize) -> bool {
         bytes <= self.memory.shard.limit_bytes(Pool::Members)
             || self.admits(Pool::Members, Growth::New(bytes), group_id)

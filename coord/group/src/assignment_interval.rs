@@ -15,7 +15,8 @@ impl GroupCoordinator {
         i32::try_from(deadline - self.now.monotonic).ok().filter(|delay_ms| *delay_ms > 0)
     }
 
-    /// Starts the interval after an assignment. `config` names the group config with its length.
+    /// Starts the interval after an assignment. `config` is the name of the group config that sets the
+    /// interval's length.
     pub(super) fn start_assignment_interval(&mut self, group_id: &str, config: &str) {
         let interval_ms = self.group_overrides(group_id).bounded_value(config, &self.config);
         if interval_ms > 0 {

@@ -12,7 +12,7 @@
 //! | `assignment_interval` | the minimum time between two target assignments |
 //! | [`share`] | share groups, and the stored state of their partitions |
 //! | [`offsets`] | committed offsets: commit, fetch, delete, expiry |
-//! | [`memory`], `admission`, `table` | memory limits: sizes and pools, the checks of requests, the groups with their sizes |
+//! | [`memory`], `admission`, `table` | memory sizes and pools; checks of requests against the limits; the groups with their sizes |
 //! | [`queries`] | ListGroups, DescribeGroups, DeleteGroups |
 //! | [`timers`] | deadlines, ordered |
 //!

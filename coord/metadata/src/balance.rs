@@ -14,7 +14,7 @@ use std::sync::Arc;
 const DISK_TOLERANCE: f64 = 0.1;
 /// The absolute difference in disk use that always counts as balanced.
 const DISK_TOLERANCE_BYTES: u64 = 256 << 20;
-/// The maximum number of a broker's replicas that one step compares.
+/// The number of a broker's replicas that `even_out_replicas` samples at most.
 const CANDIDATES_MAX: usize = 256;
 
 /// A partition's replica assignment and size.
@@ -38,7 +38,7 @@ pub struct Load {
     pub bytes: u64,
 }
 
-/// The load of each of `brokers`.
+/// The load of each of `brokers`, and of any other broker that holds a replica.
 pub fn loads(partitions: &[PartitionPlacement], brokers: impl Iterator<Item = i32>) -> BTreeMap<i32, Load> {
     let mut loads: BTreeMap<i32, Load> = brokers.map(|id| (id, Load::default())).collect();
     for placement in partitions {
@@ -233,7 +233,7 @@ impl<'a> Plan<'a> {
                     };
                     (count(to) - count(from), placement.bytes.abs_diff(ideal_bytes))
                 };
-                // A sample from all topics.
+                // Sample at a fixed stride, to spread the candidates across topics.
                 let stride = self.assigned[&from].len().div_ceil(CANDIDATES_MAX);
                 let sample = self.assigned[&from]
                     .iter()
@@ -267,8 +267,8 @@ impl<'a> Plan<'a> {
         true
     }
 
-    /// Makes the replica with the fewest leaderships each partition's preferred leader, in one pass. Returns
-    /// whether anything changed.
+    /// Makes the replica with the fewest leaderships each partition's preferred leader, if it has at least
+    /// two fewer than the current one. Makes one pass, and returns whether anything changed.
     fn even_out_leaders(&mut self) -> bool {
         let mut loads = loads(&self.partitions, self.racks.keys().copied());
         let mut has_changed = false;

@@ -1,7 +1,7 @@
 //! Cordoned data directories, which keep their replicas but get no new ones (KIP-1066).
 //!
-//! A broker registers with its paths and its static `cordoned.log.dirs`. The dynamic config replaces that
-//! value, so a change takes effect with its record.
+//! A broker registers with its paths and its static `cordoned.log.dirs`. The dynamic config overrides that
+//! value, so a change takes effect as soon as its config record is replayed.
 
 use std::path::Path;
 

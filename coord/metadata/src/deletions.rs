@@ -1,7 +1,7 @@
 //! The ids of deleted topics: the only authority for deleting a topic's data on disk or in the bucket.
 //!
-//! A topic that is merely absent from an image may be one whose records the metadata log has lost. Only the
-//! newest deletions are kept. Forgetting one is safe, because the data of an unknown topic is kept.
+//! Absence from an image does not prove a deletion: the metadata log may have lost the topic's records. Only
+//! the newest deletions are kept. Forgetting one is safe, because the data of an unknown topic is kept.
 
 use std::collections::VecDeque;
 

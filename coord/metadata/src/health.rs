@@ -1,7 +1,7 @@
 //! The health model: the problems that a cluster or a node can have, and their messages.
 //!
 //! `brokerctl cluster`, the console and the active controller's metrics each collect an [`Observation`] from
-//! what they can reach. Readiness and the four-letter words use [`ExclusionReason`].
+//! what they can reach. The readiness check and ZooKeeper's four-letter commands use [`ExclusionReason`].
 
 use std::collections::BTreeMap;
 use std::ops::AddAssign;
@@ -52,8 +52,8 @@ pub enum ProblemKind {
 }
 
 impl ProblemKind {
-    /// The kinds that the active controller can see. Each broker has a metric of its own for its
-    /// coordinators.
+    /// The kinds that the active controller can see. Each broker reports unavailable coordinators in a metric
+    /// of its own.
     pub const VISIBLE_TO_CONTROLLER: [ProblemKind; 11] = [
         Self::NoController,
         Self::BrokerDown,
@@ -199,8 +199,8 @@ impl ReplicaCounts {
         }
     }
 
-    /// The ISR size that the leader requires. Adding replicas count only in format version 1, where the
-    /// controller may run an older release that counts them when it tracks eligible leaders.
+    /// The ISR size that the leader requires. Replicas that are being added count only in format version 1,
+    /// where the controller may run an older release that counts them when it tracks eligible leaders.
     pub fn effective_min_insync_replicas(self) -> usize {
         let uncounted = if self.format >= FormatVersion::V2 { self.adding } else { 0 };
         self.min_insync_replicas.min(self.replicas.saturating_sub(uncounted))
@@ -349,8 +349,8 @@ impl Observation {
                 format!("voter {id} of the metadata quorum is not responding"),
             );
         }
-        // A running observer counts although it does not respond for a moment after each election and
-        // membership change.
+        // A running observer is a candidate even if it is unresponsive, as it briefly is after each election
+        // and membership change.
         let observers = self.members.iter().filter(|member| !member.is_voter && is_running(&member.id));
         let observer = observers.min_by_key(|member| !member.is_responding);
         if let Some(Member { id, .. }) = observer.filter(|_| self.voters().count() == 2) {

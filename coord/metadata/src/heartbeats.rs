@@ -87,7 +87,7 @@ impl BrokerSessions {
     }
 
     /// Extends a session on receipt of a heartbeat, unless its broker epoch is stale. Called before the
-    /// decision, so that a broker that it unfences already has a fresh session while the decision is being
+    /// heartbeat is decided, so that the broker already has a fresh session while its unfencing is being
     /// committed.
     pub fn on_heartbeat(
         &mut self,

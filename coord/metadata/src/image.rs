@@ -2,9 +2,9 @@
 //!
 //! Every shard replays into its own image. A lookup by topic id or name takes one or two hash lookups; names
 //! are also kept sorted for paginated responses. Clones of an image share their topics (`Arc`), so a clone
-//! costs one pointer per topic, a change copies only the affected topic, and replaying into an unshared image
-//! copies nothing. A partition's state is shared with the record that it came from, so all shards of a node
-//! hold one copy.
+//! copies the topic indexes but no topic, a change copies only the affected topic, and replaying into an
+//! unshared image copies no topic. A partition's state is shared with the record that it came from, so all
+//! shards of a node hold one copy.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -103,7 +103,7 @@ impl TopicImage {
         names::is_internal(&self.name)
     }
 
-    /// Whether `remote.storage.enable` is set.
+    /// Whether `remote.storage.enable` is true.
     pub fn is_tiered(&self) -> bool {
         coord_base::config::is_true(&self.configs, "remote.storage.enable")
     }
@@ -178,7 +178,7 @@ impl MetadataImage {
         self.cluster_id
     }
 
-    /// The offset that the next record will get: the number of records ever replayed.
+    /// The offset that the next record will get.
     pub fn next_offset(&self) -> i64 {
         self.next_offset
     }
@@ -233,8 +233,8 @@ impl MetadataImage {
         FormatVersion::from_level(self.features.get(FORMAT_VERSION).copied().unwrap_or(0))
     }
 
-    /// Configs that were set on a broker (by its id, or for all brokers under the empty name), or on a group.
-    /// Those of a topic are in its [`TopicImage`].
+    /// Configs that were set on a broker (by its id, or for all brokers under the empty name), a group or a
+    /// client metrics subscription. Those of a topic are in its [`TopicImage`].
     pub fn resource_configs(&self, kind: ConfigResourceType, name: &str) -> &BTreeMap<String, String> {
         self.resource_configs.get(&(kind, name.to_owned())).unwrap_or(&NO_CONFIGS)
     }

@@ -86,7 +86,7 @@ impl PartitionImage {
         !self.adding_replicas.is_empty() || !self.removing_replicas.is_empty()
     }
 
-    /// The replica count, excluding adding replicas. It caps `min.insync.replicas`.
+    /// The replica count, excluding `adding_replicas`. It caps `min.insync.replicas`.
     pub fn replication_factor(&self) -> usize {
         self.replicas.len() - self.adding_replicas.len()
     }

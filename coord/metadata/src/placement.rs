@@ -106,8 +106,8 @@ fn replicas(
     let count = active.len();
     let leader = partition % count;
     let mut chosen: Vec<&BrokerRegistration> = vec![active[leader]];
-    // The start of the search shifts with each round, so that one leader's partitions get different
-    // followers.
+    // The search for followers starts one broker later after each pass over the leaders, so that one leader's
+    // partitions get different followers.
     let shift = (partition / count) % count.saturating_sub(1).max(1);
     let followers =
         (0..count - 1).map(|step| active[(leader + 1 + (shift + step) % (count - 1).max(1)) % count]);

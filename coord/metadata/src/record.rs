@@ -75,7 +75,7 @@ pub enum MetadataRecord {
     },
     /// A block of producer ids was allocated to a broker.
     ProducerIds {
-        /// The broker that may use the ids below `next_producer_id`.
+        /// The broker that gets the block, which ends before `next_producer_id`.
         broker_id: BrokerId,
         /// The epoch of that broker's registration.
         broker_epoch: i64,

@@ -35,9 +35,9 @@ pub struct PartitionState {
     /// A reassignment is adding this broker's replica of a compacted topic, and it is neither in the ISR nor
     /// an eligible leader.
     pub is_adding_compacted: bool,
-    /// The adding replicas of a tiered partition whose leader is being removed. They do not copy uploaded
-    /// records, so they join the ISR only after the leader has verified the remote copy of the records that
-    /// it will delete.
+    /// The replicas being added to a tiered partition whose leader is being removed. They do not copy
+    /// uploaded records, so they join the ISR only after the leader has verified the remote copy of the
+    /// records that it will delete.
     pub replacement_replicas: Vec<BrokerId>,
     /// The broker may have missed earlier states: it has just started, or has loaded a metadata snapshot.
     pub may_have_missed_states: bool,

@@ -15,8 +15,8 @@ use super::partition::{Replica, State};
 use super::state::PartitionState;
 
 impl Replica {
-    /// Updates `unverified_since` from a newer state. An unclean election leaves only the new leader
-    /// complete, so the log of any replica that is complete now has been verified since.
+    /// Updates `unverified_since` from a newer state. An unclean election removes all other replicas from the
+    /// ISR and the eligible leaders, so a replica that is in either set now has had its log verified since.
     pub(super) fn update_unverified_since(&mut self, state: &PartitionState) {
         self.unverified_since = match state.is_complete(self.config.broker_id) {
             true => LeaderEpoch::UNKNOWN,

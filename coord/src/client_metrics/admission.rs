@@ -8,7 +8,7 @@ use uuid::Uuid;
 use super::subscriptions::RequestedMetrics;
 use crate::security::Principal;
 
-/// A full table is searched for expired instances at most this often.
+/// At `instances_max`, expired instances are purged at most this often.
 const PURGE_INTERVAL_MS: i64 = 1_000;
 
 /// Why a push is not admitted.
@@ -20,7 +20,7 @@ pub enum Rejection {
     Terminated,
     /// Another principal uses this instance id.
     OtherPrincipal,
-    /// The instance is new, and the table is full.
+    /// The instance is new, and `instances_max` instances are already tracked.
     TooManyInstances,
 }
 

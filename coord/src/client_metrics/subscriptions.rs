@@ -17,7 +17,7 @@ const RETENTION_INTERVALS: i64 = 3;
 pub struct RequestedMetrics {
     /// A hash of the instance id and the other fields.
     pub subscription_id: i32,
-    /// Sorted prefixes of metric names, or only `*`.
+    /// Sorted prefixes of metric names. A single `*` (an empty prefix for franz-go) selects all metrics.
     pub prefixes: Vec<String>,
     /// The shortest push interval.
     pub interval_ms: i32,

@@ -5,8 +5,8 @@ use storage::remote::codec::Document;
 use storage::{LeaderEpoch, ProducerId, TopicIdPartition, wire_enum, wire_struct};
 use uuid::Uuid;
 
-/// A request to all shards, sent with a random token that identifies its round or clone. A step whose report
-/// [is busy](Report::is_busy) is retried.
+/// A request to all shards, sent with a random token that identifies the operation, such as a clone or a
+/// *round* (one attempt to take a restore point). A step whose report [is busy](Report::is_busy) is retried.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Step {
     /// Begins a round, and reports the broker's settings.
@@ -26,7 +26,7 @@ pub enum Step {
     Abandon,
     /// Restores the replicas' logs, once the metadata has reached the given offset.
     Fill(i64),
-    /// Uploads the stable records of the given topic.
+    /// Uploads the given topic's records up to each partition's high watermark as of the first attempt.
     Flush(Uuid),
     /// Aborts the open transactions that have written to the given partition, which has lost the tail of its
     /// log.

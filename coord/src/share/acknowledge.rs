@@ -72,8 +72,8 @@ impl SharePartition {
     /// Applies acknowledgements. Offsets below the start offset are ignored.
     ///
     /// # Errors
-    /// INVALID_RECORD_STATE if the session does not hold one of the records; INVALID_REQUEST if one was never
-    /// delivered.
+    /// INVALID_RECORD_STATE if the session does not hold one of the records, or renews one although renewal
+    /// is disabled; INVALID_REQUEST if an offset is beyond the window while records are in flight.
     pub fn acknowledge(
         &mut self,
         session: HolderId,

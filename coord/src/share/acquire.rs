@@ -1,5 +1,5 @@
 //! Selects the records that a fetch acquires. The caller reads the range that
-//! [`SharePartition::next_acquirable`] returns, and offers each batch.
+//! [`SharePartition::next_acquirable`] returns, and passes each batch to `acquire`.
 
 use std::ops::Range;
 
@@ -98,7 +98,8 @@ impl SharePartition {
         }
     }
 
-    /// Locks available records of a batch and adds them to `acquired`. Returns whether there were any.
+    /// Locks available records of a batch and adds them to `acquired`, but discards those that have expired
+    /// or reached the delivery limit. Returns whether any were locked.
     pub fn acquire(
         &mut self,
         batch: &Batch,

@@ -110,8 +110,8 @@ impl TransactionCoordinator {
         self.dispatch(transactional_id, request, token, deadline_ms)
     }
 
-    /// As [`request`](Self::request), for a principal that may use its reserve if transactional ids have
-    /// reached their memory limit.
+    /// As [`request`](Self::request), but if transactional ids have reached their memory limit, a new id may
+    /// still be charged to the memory reserve of `principal`.
     pub fn request_as(
         &mut self,
         principal: Option<Principal>,

@@ -27,7 +27,8 @@ impl TransactionCoordinator {
         }
         let fresh = spare_producer_id.map(|id| Producer { id, epoch: self.config.first_epoch });
         let Some((key, entry)) = self.ids.get_key_value(id) else {
-            // A request without a producer id is retried with one, and must not be counted twice.
+            // A request without a spare producer id is retried with one. Check only the retry, so that the
+            // new id's memory is not charged twice.
             if fresh.is_some()
                 && !self.memory.total.admits_id(id, self.principal.as_ref(), self.config.memory_max.ids)
             {
@@ -78,7 +79,7 @@ impl TransactionCoordinator {
         let previous_producer_id = match stored {
             Some(stored) if stored.producer.id == producer.id => stored.previous_producer_id,
             Some(stored) => stored.producer.id,
-            // The id has expired.
+            // The transactional id is new or has expired.
             None => expected.map_or(NO_PRODUCER_ID, |expected| expected.id),
         };
         let transaction = Transaction {

@@ -125,8 +125,8 @@ impl TransactionCoordinator {
             transactional_id: id.to_owned(),
             producer: transaction.producer,
             is_commit,
-            // No epoch is higher than the reserved one, so its markers use version 0, which also ends batches
-            // of the same epoch.
+            // No epoch is higher than the reserved one, so its markers use transaction version 0, in which a
+            // marker also ends a transaction whose batches have the marker's own epoch.
             version: if transaction.producer.epoch > LAST_EPOCH { 0 } else { transaction.version },
             partitions,
         })

@@ -156,8 +156,8 @@ pub struct ZnodeCoordinator {
 }
 
 impl ZnodeCoordinator {
-    /// Creates an empty tree. `secret` must be random. Session passwords are derived from it, unless sessions
-    /// that use a stored secret exist.
+    /// Creates an empty tree. `secret` must be random. Session passwords are derived from it, unless existing
+    /// sessions still use a stored secret.
     pub fn new(settings: Rc<ZnodeSettings>, secret: [u8; SECRET_BYTES]) -> Self {
         let open: AclList = Rc::new(vec![Acl::OPEN]);
         let readable: AclList = Rc::new(vec![Acl { permissions: permission::READ, ..Acl::OPEN }]);

@@ -68,7 +68,7 @@ impl ZnodeCoordinator {
         self.sessions.len() < SESSIONS_MIN.max(self.settings.memory_bytes / SESSION_BYTES)
     }
 
-    /// Whether a connection may keep identities of this size, which are already counted.
+    /// Whether a connection may keep its `own_bytes` of identities, which `identity_bytes` already includes.
     pub(super) fn has_capacity_for_identities(&self, own_bytes: usize) -> bool {
         own_bytes <= OWN_IDENTITY_BYTES || self.identity_bytes <= self.settings.memory_bytes
     }

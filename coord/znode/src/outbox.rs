@@ -81,7 +81,7 @@ pub struct Outbox {
     queued_bytes: usize,
     /// Bytes in `ready`.
     ready_bytes: usize,
-    /// Response latencies since the last `srst`.
+    /// Response latencies since the last reset by the `srst` command.
     pub latencies: Latencies,
 }
 

@@ -92,8 +92,8 @@ impl ZnodeCoordinator {
                 self.respond(connection, xid, 0, Err(ErrorCode::QUOTA_EXCEEDED));
                 Output::default()
             }
-            // Restored watches have twice the limit. Clients ignore this response, so after an error they
-            // would wait for events that never come.
+            // Restored watches have twice the limit. Beyond it, close the connection: clients ignore this
+            // response, so after an error they would wait for events that never come.
             Request::SetWatches { .. } if watch_bytes / 2 > limit => {
                 self.close(connection);
                 Output::default()
@@ -391,7 +391,8 @@ impl ZnodeCoordinator {
         ];
         for (paths, kinds, missed) in lists {
             for path in paths.iter().filter(|path| path::is_valid(path)) {
-                // Whether the watch is set would show whether a topic exists.
+                // Skip the watch: whether it is set would reveal to an unauthorized client whether a topic
+                // exists.
                 if self.view.is_virtual(path) && !self.view.admits(&self.clients[&connection].identities) {
                     continue;
                 }

@@ -18,8 +18,8 @@ use super::node::Lifetime;
 use super::record::{SECRET_BYTES, ZnodeRecord};
 use super::watches::ConnectionId;
 
-/// The limit on the deletion records of one transaction, excluding those of the last node: half the maximum
-/// batch size of `__znodes`.
+/// The size limit on the deletion records of one transaction, which the last node's records may exceed. It is
+/// half the maximum batch size of `__znodes`.
 const REMOVALS_BYTES_MAX: usize = 4 << 20;
 
 /// Deletes nodes while the transaction fits into a batch. Returns whether all were deleted.

@@ -43,7 +43,8 @@ pub struct ClassicMember {
     pub protocols: Vec<ClassicProtocol>,
     /// The assignment in the current generation; empty until the leader has sent it.
     pub assignment: Bytes,
-    /// Whether the member has not seen a generation yet; its session cannot be kept alive until then.
+    /// Whether the member has not seen a generation yet. Until then, a waiting request does not keep its
+    /// session alive.
     pub(crate) is_new: bool,
     /// The member's pending JoinGroup request.
     pub(crate) awaiting_join: Option<Waiter>,

@@ -110,7 +110,7 @@ pub fn set_fencing(
     })
 }
 
-/// Removes a broker permanently.
+/// Removes a broker's registration.
 pub fn unregister_broker(image: &MetadataImage, broker_id: BrokerId) -> Result<Decision<()>, CoordError> {
     let broker = image.broker(broker_id).ok_or(CoordError::BrokerIdNotRegistered(broker_id.0))?;
     let broker_epoch = broker.broker_epoch;

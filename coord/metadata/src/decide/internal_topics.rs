@@ -1,7 +1,8 @@
 //! Raises the replication factor of internal topics as the cluster grows.
 //!
-//! A topic grows by one replica per partition at a time, and only on brokers that are up and not `full`: in
-//! format version 1 a replica that is being added counts toward the effective `min.insync.replicas`.
+//! A topic grows by one replica per partition at a time, and only on brokers that are up and have disk space,
+//! because in format version 1 a replica that is being added counts toward the effective
+//! `min.insync.replicas`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,8 +21,8 @@ pub struct InternalTopic {
     pub min_insync_replicas: Option<usize>,
 }
 
-/// Starts the next reassignments for internal topics that have too few replicas. Replies with the names of
-/// these topics.
+/// Starts the next reassignments for internal topics that have too few replicas, or cancels those that wait
+/// for an unregistered broker. Replies with the names of the changed topics.
 pub fn grow_internal_topics(
     view: ClusterView<'_>,
     specs: &[InternalTopic],
@@ -106,7 +107,8 @@ fn cancel_abandoned(view: ClusterView<'_>, topic: &TopicImage) -> Vec<MetadataRe
     canceled.collect()
 }
 
-/// The least loaded broker that is up and not a replica yet, in a new rack if possible.
+/// The least loaded broker that is not fenced, full, cordoned or already a replica, in a new rack if
+/// possible.
 fn next_replica(
     view: ClusterView<'_>,
     replicas: &[BrokerId],
@@ -139,7 +141,8 @@ mod tests {
 
     const FULL: BrokerId = BrokerId(5);
 
-    /// Brokers 1 and up in these racks, where `None` is fenced, and one partition.
+    /// An image with one partition, and a broker for each of `racks`, numbered from 1. `None` gives a fenced
+    /// broker.
     fn cluster(racks: &[Option<&str>], replicas: &[i32], in_sync: &[i32]) -> MetadataImage {
         let mut image = MetadataImage::new();
         for (id, rack) in (1..).zip(racks) {

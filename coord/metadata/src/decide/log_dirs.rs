@@ -20,7 +20,7 @@ use crate::record::MetadataRecord;
 /// only if there is no other.
 #[derive(Default)]
 struct DirectoryChooser {
-    /// Replicas by the position of their directory. Counted on first use.
+    /// Each broker's replica counts, by directory position. Counted on first use.
     replicas: BTreeMap<BrokerId, Vec<usize>>,
 }
 

@@ -179,7 +179,7 @@ pub(super) fn check_manual_assignment(
     }
 }
 
-/// Checks that each of the brokers has a directory for a new replica.
+/// Checks that each of the brokers has a directory that is not cordoned.
 pub(super) fn check_not_cordoned<'a>(
     image: &MetadataImage,
     brokers: impl IntoIterator<Item = &'a BrokerId>,
@@ -204,9 +204,9 @@ pub(super) fn new_partitions(
         .collect()
 }
 
-/// Marks the other replicas of a new partition as eligible leaders if its ISR is below `min.insync.replicas`,
-/// because it then commits nothing. Broker defaults are ignored, which can only underestimate the minimum,
-/// and is safe.
+/// If a new partition's ISR is below `min.insync.replicas`, nothing can be committed, so this marks the
+/// replicas outside the ISR as eligible leaders. Ignoring broker defaults is safe, because it can only
+/// underestimate the minimum.
 pub(super) fn with_eligible_leaders(
     mut partitions: Vec<PartitionImage>,
     configs: &BTreeMap<String, String>,

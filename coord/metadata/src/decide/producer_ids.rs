@@ -1,4 +1,4 @@
-//! Producer ids are allocated to brokers in blocks, so that a new producer needs no metadata change.
+//! Producer ids are allocated to brokers in blocks, so that most new producers need no metadata change.
 
 use coord_base::error::CoordError;
 use coord_base::types::{BrokerId, ProducerId};

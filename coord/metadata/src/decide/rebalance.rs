@@ -75,8 +75,8 @@ pub fn cancel_moves(view: ClusterView<'_>, full: &BTreeSet<BrokerId>) -> Decisio
     Decision { reply: records.len(), records }
 }
 
-/// Moves replicas from `dead` brokers to brokers whose `budget` fits their `size`. Replies with the number of
-/// partitions.
+/// Moves replicas from `dead` brokers to brokers that have room for them in `budget`. Replies with the number
+/// of reassigned partitions.
 pub fn replace_replicas(
     view: ClusterView<'_>,
     dead: &BTreeSet<BrokerId>,

@@ -35,7 +35,7 @@ impl TieringRules {
 }
 
 /// Carries the tiering epoch over to the new configs. Disabling tiering raises it, so the remote records are
-/// deleted even if their leader sees only a later config.
+/// deleted even if tiering is enabled again before the partition's leader sees the change.
 pub(super) fn carry_epoch(current: &Configs, requested: &mut Configs) {
     let disables = is_true(current, "remote.storage.enable") && !is_true(requested, "remote.storage.enable");
     let epoch = coord_base::config::topic::tiering_epoch(current) + u64::from(disables);
@@ -106,8 +106,8 @@ fn check_limits(configs: &Configs, (unit, default_total): (&str, i64)) -> Result
     Err(CoordError::InvalidConfig(message))
 }
 
-/// Enables tiering on the topics that do not configure it. It is set per topic rather than as a default,
-/// because losing the default would hide their remote records.
+/// Enables tiering on the non-internal topics that do not configure it. It is set per topic rather than as a
+/// default, because losing the default would hide their remote records.
 pub fn tier_all_topics(image: &MetadataImage) -> Vec<MetadataRecord> {
     const CONFIG: &str = "remote.storage.enable";
     let topics = image.topics().filter(|topic| !topic.is_internal() && !topic.configs.contains_key(CONFIG));

@@ -1,9 +1,9 @@
 //! Chooses the directories and slots of new partitions.
 //!
-//! On every broker, the shards end up with equally many replicas of the topic, give or take one. Within that
-//! limit the choice prefers, in this order: one slot for all replicas, evenly spread leaders, and the shards
-//! with the fewest replicas of all topics. Otherwise slots are consecutive, which keeps a topic balanced when
-//! the number of shards changes.
+//! On every broker, the usable shards end up with equally many replicas of a new topic, give or take one.
+//! Within that limit the choice prefers, in this order: one slot for all replicas, evenly spread leaders, and
+//! the shards with the fewest replicas of all topics. Ties yield consecutive slots, which keeps a topic
+//! balanced when the number of shards changes.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,12 +18,12 @@ use crate::image::{BrokerRegistration, MetadataImage, TopicImage};
 use crate::log_dirs::{LogDirs, ReplicaDirectory};
 use crate::partition::PartitionImage;
 
-/// The maximum number of slots compared for one partition, which bounds the controller's work. Shards beyond
-/// it are reached through exceptions.
+/// The maximum number of candidates for a partition's shared slot, which bounds the controller's work. The
+/// other shards are reached through `Slots::exceptions`.
 const CANDIDATES_MAX: usize = 128;
 
-/// Above this many partitions in the cluster, existing replicas are not counted: that would take
-/// milliseconds, and at that scale consecutive slots balance the load.
+/// Above this many partitions in the cluster, the existing replicas of other topics are not counted: that
+/// would take milliseconds, and at that scale consecutive slots balance the load.
 const COUNTED_PARTITIONS_MAX: usize = 4096;
 
 #[derive(Debug, Clone, Copy, Default)]
@@ -72,7 +72,8 @@ impl<'a> BrokerLoad<'a> {
         &self.shards[slot as usize % self.shards.len()]
     }
 
-    /// Sets the level for the `extras` replicas that the topic gains.
+    /// Computes `level`. On entry, `extras` is the number of the topic's new replicas on this broker; on
+    /// return, it is the remainder after filling the shards up to `level`.
     fn compute_level(&mut self) {
         let usable = self.shards.iter().filter(|shard| !shard.is_excluded);
         self.level = usable.clone().map(|shard| shard.topic_replicas).min().unwrap_or(0);

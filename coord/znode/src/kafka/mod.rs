@@ -43,7 +43,7 @@ const SHARED: [(&str, &[&str]); 5] = [
     ("feature", &[]),
 ];
 
-/// Whether a path is at or below one of Kafka's roots. Release 0.2.0 reserves all of these.
+/// Whether a path is at or below one of Kafka's top-level znodes. Release 0.2.0 reserves all of these.
 pub fn is_below_root(path: &str) -> bool {
     let first = path.strip_prefix('/').and_then(|names| names.split('/').next());
     first.is_some_and(|first| ROOTS.contains(&first))
@@ -98,8 +98,8 @@ impl View {
         self.is_enabled && path.strip_prefix(&self.chroot).is_some_and(is_virtual)
     }
 
-    /// Whether a path is an ancestor of virtual nodes that applications may use too. It always exists, and is
-    /// stored on the first write to it or below it.
+    /// Whether Kafka and applications share this node: one of `SHARED`, the chroot, or an ancestor of the
+    /// chroot, but never `/`. It always exists, and is stored on the first write to it or below it.
     pub fn is_shared(&self, path: &str) -> bool {
         let root = path.strip_prefix(&self.chroot).and_then(|rest| rest.strip_prefix('/'));
         self.is_enabled
