@@ -9,9 +9,9 @@
 //! - Otherwise the error is OUT_OF_ORDER_SEQUENCE_NUMBER. librdkafka bumps its epoch, so that its retries to
 //!   other partitions become duplicates.
 //!
-//! A producer retries from its oldest unacknowledged batch, and such a retry always passes. So a real gap is
-//! still reported, and a producer whose rejected batch was accepted by another broker is delayed by one retry
-//! at most.
+//! A producer retries from its oldest unacknowledged batch, and this check never rejects such a retry. So a
+//! real gap is still reported, and a producer whose rejected batch was accepted by another broker is delayed
+//! by one retry at most.
 
 use std::hash::Hash;
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -50,11 +50,11 @@ const ENTRIES_MAX: usize = 28_000;
 /// default.
 const RETENTION_MS: i64 = 60_000;
 
-/// The rejected batches of each producer and partition, at one stage of the produce path. Batches must pass
-/// in the order of their connection.
+/// The rejected batches of each producer and partition, at one stage of the produce path. Batches must reach
+/// `guard` in the order in which their connection received them.
 ///
-/// The shards share it, because connections and replicas move between them. Without a recent rejection, a
-/// batch takes no lock.
+/// All shards share this table, because connections and replicas move between them. Without a recent
+/// rejection, checking a batch takes no lock.
 #[derive(Debug)]
 pub struct Rejections {
     stripes: Vec<Mutex<Stripe>>,

@@ -5,8 +5,8 @@ use coord::planted::PlantedBug;
 
 use super::host::ControllerHost;
 
-/// Returns the cluster's problems, which are empty if it is healthy. `None` on a node that follows an active
-/// controller, because only the leader knows the state of the voters.
+/// Returns the cluster's problems; the list is empty if it is healthy. `None` on a node that follows an
+/// active controller, because only the leader knows the state of the voters.
 pub fn problems(shard: &impl ControllerHost) -> Option<Vec<Problem>> {
     let (status, image) = (shard.metadata().quorum()?.status(), shard.image());
     if status.leader.is_some() && status.leader != shard.broker_id() {

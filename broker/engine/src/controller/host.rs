@@ -52,7 +52,7 @@ pub trait ControllerHost: AppendHost + DialHost + HasMesh {
     /// The shard's metadata state.
     fn metadata(&self) -> &ShardMetadata<Self>;
 
-    /// The settings that the state was created with.
+    /// The controller's settings on this node.
     fn controller_config(&self) -> &ControllerConfig {
         &self.metadata().config
     }

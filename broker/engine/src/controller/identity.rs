@@ -19,7 +19,7 @@ pub(super) fn read_identity<H: ControllerHost>(shard: &Rc<H>) -> Result<Option<I
     let node_id = shard.broker_id().0;
     let data_dir = &shard.controller_config().data_dir;
     let stored = match shard.read_identity() {
-        // The cluster then treats the directory as new, and its replicas catch up.
+        // The directory gets a new id, so the cluster treats it as new, and its replicas catch up.
         Err(error) if error.kind() == ErrorKind::InvalidData && has_other_voters(&**shard) => {
             broker_log::warn!(%error, "replacing a damaged meta.properties");
             None

@@ -76,7 +76,7 @@ async fn send_queued<H: ControllerHost>(shard: Rc<H>) {
                 rejection,
             );
         }
-        // Avoid a busy loop: a replica follows such a rejection with another proposal immediately, and a
+        // Avoid a busy loop: after `INELIGIBLE_REPLICA`, a replica proposes again immediately, and a
         // controller on this shard responds without yielding.
         if std::mem::replace(&mut was_ineligible, is_ineligible) && is_ineligible {
             shard.sleep(TICK).await;

@@ -151,8 +151,9 @@ impl<D: Disk> Journal<D> {
         Ok(())
     }
 
-    /// Persists requests in order. All queued requests share one write and fsync, after which `on_durable`
-    /// gets the number of the last one. Returns when the channel closes, or with the first error.
+    /// Persists requests in order. Up to `BATCH_MAX` queued requests share one write and fsync, unless one of
+    /// them rewrites the file. Then `on_durable` gets the number of the last one. Returns when the channel
+    /// closes, or with the first error.
     pub(crate) async fn run(
         mut self,
         mut persists: mpsc::UnboundedReceiver<Persist>,

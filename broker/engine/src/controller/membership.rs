@@ -57,8 +57,8 @@ pub struct Membership {
 }
 
 impl Membership {
-    /// Records whether a shard's disk is full, and reports it to the active controller with an immediate
-    /// heartbeat.
+    /// Records whether a shard's disk is full, and triggers an immediate heartbeat to notify the active
+    /// controller.
     pub fn set_disk_full(&self, shard: ShardId, is_full: bool) {
         match is_full {
             true => self.full_shards.borrow_mut().insert(shard),
@@ -83,8 +83,8 @@ impl Membership {
     }
 }
 
-/// Registers this broker, retrying indefinitely. `is_new` means that its disk has no data from earlier runs.
-/// Returns the index of the registration's entry.
+/// Registers this broker, retrying indefinitely. `is_new` means that its disk has no usable data from earlier
+/// runs. Returns the index of the registration's entry.
 pub(super) async fn register<H: ControllerHost>(shard: &Rc<H>, mut is_new: bool) -> u64 {
     if is_new {
         rejoin::mark_logs_stale(&**shard);
@@ -257,8 +257,8 @@ pub(super) async fn heartbeat_loop<H: ControllerHost>(shard: Rc<H>) {
             Ok(Err(error)) => {
                 broker_log::warn!(error = error.name(), "the active controller rejected a heartbeat")
             }
-            // `controlled_shutdown` logs a shutdown that was not approved. Afterward, this node no longer
-            // participates in the quorum.
+            // Not logged here: `controlled_shutdown` warns if the shutdown is not approved, and after it
+            // returns, this node no longer participates in the quorum.
             Err(_) if shard.metadata().membership.wants_shutdown.get() || shard.is_closing() => {}
             Err(error) => broker_log::warn!(%error, "cannot send a heartbeat to the active controller"),
         }

@@ -323,8 +323,8 @@ impl<H: ControllerHost> Quorum<H> {
         self.input(|node| node.propose(data)).map_err(ControllerError::from)
     }
 
-    /// An index that covers all entries committed before the call. A replaced leader gets an error, even if
-    /// it has not noticed yet.
+    /// Returns an index that covers all entries committed before the call. Fails on a leader that has been
+    /// replaced, even if it has not noticed yet.
     pub(super) async fn read_index(self: &Rc<Self>) -> Result<u64, ControllerError> {
         let known = self.leadership();
         let number = self.input(QuorumNode::read_index).map_err(|_| ControllerError::NotActive)?;
@@ -352,8 +352,8 @@ impl<H: ControllerHost> Quorum<H> {
         Ok(())
     }
 
-    /// Starts a leadership transfer to the most up-to-date responsive voter, and returns it. `None` if there
-    /// is none, or this node is not the leader.
+    /// Starts a leadership transfer to the most up-to-date responsive voter, and returns that voter. `None`
+    /// if there is none, or this node is not the leader.
     pub fn transfer_leadership(self: &Rc<Self>) -> Option<BrokerId> {
         let members = self.status().members;
         let others =
@@ -428,7 +428,8 @@ impl<H: ControllerHost> Quorum<H> {
 
     fn update_leadership(&self) {
         let node = self.node.borrow();
-        // A log of at most the bootstrap entry has nothing to lose.
+        // A log that holds at most the bootstrap entry needs no verification: it has no history that the
+        // leader could lack.
         self.is_verified.set(node.is_verified() || node.last_index() <= 1);
         let current = LeaderChange { leader: node.leader(), term: node.term() };
         if self.leadership.set(current) {
@@ -544,7 +545,7 @@ impl<H: ControllerHost> Quorum<H> {
             || self.journal_size.has_grown(bytes_min) && self.node.borrow().entries_since_snapshot() > 0
     }
 
-    /// Installs a snapshot. `image` must be the state after the last committed entry.
+    /// Compacts the log into a snapshot. `image` must be the state after the last committed entry.
     pub(super) fn on_snapshot_taken(self: &Rc<Self>, image: Bytes) {
         self.wants_snapshot.set(false);
         self.input(|node| node.compact(image));

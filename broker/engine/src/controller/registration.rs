@@ -147,8 +147,8 @@ impl<'a, H: ControllerHost> BrokerCall<'a, H> {
             false => {
                 self.ensure_member(is_new).await?;
                 let command = registration(&request);
-                // A process with the broker's data directory holds its lock, so the previous process has
-                // exited.
+                // A process that registers with the broker's existing data directory holds that directory's
+                // lock, so the previous process has exited.
                 let is_voter = self.is_voter()?;
                 let registered = self.controller.commit_with_view(move |view| {
                     let continues = view.image.broker(command.id).and_then(|existing| {
@@ -169,7 +169,8 @@ impl<'a, H: ControllerHost> BrokerCall<'a, H> {
                         return Ok(Decision::unchanged(Err(ErrorCode::INVALID_REGISTRATION)));
                     }
                     let mut decision = register_replica_broker(view, command, is_intact, !is_new)?;
-                    // The broker epoch is the offset of the first of these records.
+                    // The directory's records go last, because the broker epoch is the offset of the
+                    // decision's first record.
                     if let Some(node) = directory {
                         decision.records.extend(register_node_directory(view.image, node, is_voter)?.records);
                     }
@@ -221,7 +222,8 @@ impl<'a, H: ControllerHost> BrokerCall<'a, H> {
         self.respond(&SetReplicaDirectoryResponse { error_code, ..Default::default() }, index)
     }
 
-    /// Whether the node is registered with another directory id, which means that its earlier data is lost.
+    /// Whether the node is registered with another directory id, which means that it has lost at least part
+    /// of its earlier data.
     fn has_directory_changed(&self, node: &NodeDirectory) -> bool {
         let existing =
             self.controller.inspect(|image, _| image.node(node.id).map(|existing| existing.directory));

@@ -1,8 +1,8 @@
 //! Rejoins the cluster after the data directory was replaced or restored from a backup. Runs on shard 0.
 //!
-//! Such a voter must not bootstrap a new cluster, and its vote does not count, because it has lost its
-//! earlier votes and entries. It removes its stale voter entry from the quorum, catches up as an observer,
-//! and adds itself again.
+//! A voter with such a directory must not bootstrap a new cluster, and its vote does not count, because it
+//! has lost its earlier votes and entries. It removes its stale voter entry from the quorum, catches up as an
+//! observer, and adds itself again.
 
 use std::pin::pin;
 use std::rc::Rc;
@@ -121,9 +121,10 @@ fn generate_directory_id(shard: &impl ControllerHost) {
     shard.metadata().directory_id.set(directory_id);
 }
 
-/// Returns the incarnation id for a new registration: a version 8 UUID that starts with the token of the
-/// directory's last confirmed registration and ends with the pending token. The pending token is durable, and
-/// is reused until a registration is confirmed.
+/// Returns the incarnation id for a new registration. A random 32-bit token identifies each registration. The
+/// id is a version 8 UUID that starts with the token of the directory's last confirmed registration and ends
+/// with that of the pending one. The pending token is durable, and is reused until a registration is
+/// confirmed.
 pub(super) fn next_incarnation(shard: &impl ControllerHost) -> Uuid {
     let mut tokens = (0, 0);
     update_identity(shard, |identity| {
@@ -159,8 +160,8 @@ pub(super) fn previous_broker_epoch(shard: &impl ControllerHost) -> i64 {
     identity.and_then(|identity| identity.broker_epoch.try_into().ok()).unwrap_or(0)
 }
 
-/// Whether the `new` incarnation succeeds or retries the `known` registration, so that the directory has not
-/// been rolled back. Returns `None` if the ids are inconclusive: older releases use random ids, and an id
+/// Whether the `new` incarnation follows or retries the `known` registration, in which case the directory has
+/// not been rolled back. Returns `None` if the ids are inconclusive: older releases use random ids, and an id
 /// from a quorum recovery may be outdated unless `has_earlier_epoch` is set.
 pub(super) fn is_continuation(known: Uuid, new: Uuid, has_earlier_epoch: bool) -> Option<bool> {
     let has_tokens = |id: Uuid| id.get_version() == Some(uuid::Version::Custom);

@@ -158,8 +158,8 @@ async fn join<H: ControllerHost>(
         false => None,
     };
     match existing {
-        // Replicate the log from the leader. A majority of empty voters could otherwise elect one of their
-        // own.
+        // Replicate the log from the leader instead of bootstrapping one. Otherwise, a majority of voters
+        // with empty logs could elect a leader among themselves.
         Some(cluster_id) => {
             if !has_only_partitions {
                 super::identity::check_cluster_to_join(shard, cluster_id)?;
@@ -197,8 +197,8 @@ async fn join<H: ControllerHost>(
     register_node(shard, &quorum, is_new && !has_only_partitions, stored.cluster_id.is_some() && !is_new)
         .await
         .map_err(load_error)?;
-    // A snapshot from the leader is applied before it is durable, and a directory with a cluster id but an
-    // empty metadata log cannot start.
+    // A snapshot from the leader is applied before it is durable. Sync it before the cluster id is stored,
+    // because a cluster id with an empty metadata log means that the log was lost.
     quorum.wait_until_synced().await;
     let stored = read_identity(shard)?.unwrap_or(stored);
     let stored = quarantine_strays(shard, &disk, stored, has_only_partitions).await?;
@@ -263,7 +263,7 @@ async fn register_node<H: ControllerHost>(
     Ok(())
 }
 
-/// Gives a new cluster its id, and registers this process. It holds the directory lock, so any earlier
+/// Gives a new cluster its id, and registers this process, which holds the directory lock, so any earlier
 /// process of this node has exited.
 async fn register_standalone<H: ControllerHost>(shard: &Rc<H>) -> Result<(), ControllerError> {
     let controller = shard.metadata().controller.get().expect("started above");

@@ -58,13 +58,14 @@ pub(super) fn spawn_all<H: ControllerHost>(shard: &Rc<H>, term: u64) {
     }
 }
 
-/// Runs once per term: creates the cluster id and the bootstrap users if they are missing.
+/// Runs once per term: creates the cluster id and the bootstrap users if they are missing. On a standalone
+/// node, also elects leaders for partitions that have none.
 async fn initialize<H: ControllerHost>(shard: &Rc<H>) -> Result<(), ControllerError> {
     let Some(controller) = shard.metadata().controller.get() else { return Ok(()) };
     let cluster_id = shard.controller_config().cluster_id;
     let cluster_created =
         controller.commit(move |image, context| Ok(create_cluster(image, cluster_id, context)));
-    // A cluster's controller holds these elections in `watch_sessions`.
+    // In a cluster, `watch_sessions` elects the missing leaders instead.
     let is_standalone = shard.controller_config().is_standalone();
     let elected = is_standalone.then(|| controller.commit_with_view(|view| Ok(elect_missing_leaders(view))));
     cluster_created.await?;

@@ -67,7 +67,8 @@ pub async fn add<H: ControllerHost>(
         return Err(CoordError::InvalidVoterKey(text).into());
     }
     let deadline = shard.now_ms() + millis(timeout);
-    // A node that has caught up but is down would raise the majority without contributing to it.
+    // A node that has caught up but is down would increase the votes needed for a majority without casting
+    // one.
     while !status(&quorum, node).is_some_and(|status| status.is_active) {
         back_off(shard, deadline).await?;
     }
@@ -131,7 +132,8 @@ pub async fn remove<H: ControllerHost>(
     Ok(())
 }
 
-/// Unregisters a controller that is no longer a voter. If it is also a broker, it remains an observer.
+/// Unregisters a controller that is no longer a voter. Does nothing if the node is also a broker, which
+/// remains an observer.
 pub async fn unregister<H: ControllerHost>(shard: &Rc<H>, node: BrokerId) -> Result<(), ControllerError> {
     if shard.image().format_version() < FormatVersion::V2 {
         return Err(CoordError::UnsupportedVersion(requires_format_2("Unregistering a controller")).into());

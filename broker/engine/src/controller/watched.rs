@@ -1,7 +1,7 @@
 //! A value that tasks of one shard can wait on.
 //!
 //! Unlike `tokio::sync::watch`, which spreads waiters over several queues at random, it wakes them in a fixed
-//! order. The simulator depends on that to repeat a seed.
+//! order. The simulator depends on that to reproduce a run from its seed.
 
 use std::cell::Cell;
 use std::rc::Rc;

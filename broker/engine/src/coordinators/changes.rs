@@ -23,8 +23,8 @@ pub enum ShardChange<'a> {
     TopicDeleted(&'a str),
     /// The metadata of an unreplicated partition on this shard has changed.
     SoleReplicaChanged(&'a TopicImage, PartitionId, &'a PartitionImage),
-    /// The partition's replica was removed or stopped, or has become replicated, so its coordinator can no
-    /// longer append to it.
+    /// This broker's replica was removed or stopped, or the partition has become replicated, so its
+    /// coordinator can no longer append to the log.
     ReplicaStopped(&'a TopicImage, PartitionId),
     /// This broker has gained or lost leadership of a replicated partition.
     RoleChanged { topic: &'a TopicImage, id: TopicIdPartition, is_leader: bool },

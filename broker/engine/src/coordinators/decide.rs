@@ -12,8 +12,8 @@ use super::{append, messages};
 use crate::data::append_queue::AppendQueue;
 use crate::data::leader_log::Appended;
 
-/// The maximum number of append attempts per decision. A rejected append may produce new records, which may
-/// be rejected too.
+/// The maximum number of append attempts per decision. The coordinator may respond to a rejected append with
+/// new records, which may be rejected too.
 const APPEND_ATTEMPTS_MAX: usize = 3;
 
 /// A reply, and the append that must be committed before it is sent.

@@ -52,7 +52,7 @@ pub type CoordinatorEvent<C> = Box<dyn FnOnce(&mut C, Now) -> OutputOf<C>>;
 pub enum PartitionState<C> {
     /// The partition is being read.
     Loading,
-    /// Loading has failed, and the error was logged.
+    /// The last attempt to load has failed, and the error was logged. Retriable failures are retried.
     Failed,
     /// Serving requests. Boxed because coordinators are large and the state is moved.
     Active(Box<C>),
@@ -124,7 +124,7 @@ impl<H: Host, C: Coordinator> Coordinators<H, C> {
         self.partitions.borrow().values().cloned().collect()
     }
 
-    /// Holds back responses and messages until the result is dropped.
+    /// Holds back responses and messages until the returned sender is dropped.
     pub fn pause(&self) -> oneshot::Sender<()> {
         let (pause, ended) = oneshot::channel();
         self.pause.replace(Some(ended.shared()));

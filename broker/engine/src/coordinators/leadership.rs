@@ -16,8 +16,8 @@ use super::location::CoordinatorTopic;
 use super::{load, timers};
 use crate::data::leader_log::LeaderLog;
 
-/// Registers this shard's partitions, which stay in the loading state until [`serve`] has loaded them. Call
-/// it after the logs are open and before clients are accepted.
+/// Registers this shard's unreplicated partitions, which stay in the loading state until [`serve`] has loaded
+/// them. Call it after the logs are open and before clients are accepted.
 pub fn open<H: CoordinatorHost<C>, C: Coordinator>(host: &Rc<H>) {
     if let Some(topic) = host.image().topic(C::TOPIC) {
         register_partitions(host, topic);

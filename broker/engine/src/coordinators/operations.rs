@@ -1,5 +1,5 @@
-//! Write and read operations on a coordinator, run on its shard. A result is returned only when the state
-//! behind it is committed, so a crash cannot undo it.
+//! Write and read operations on a coordinator, run on its shard. A result is returned only when the records
+//! that it depends on are committed, so a crash cannot undo it.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -45,7 +45,7 @@ where
     wait_for_reply(Rc::clone(host), outcome, disconnected)
 }
 
-/// Like [`submit`], for callers that already run in an append job.
+/// Like [`submit`], for callers that already run in an `AppendQueue` job.
 pub fn submit_now<H: CoordinatorHost<C>, C: Coordinator, F>(
     host: &Rc<H>,
     partition: i32,

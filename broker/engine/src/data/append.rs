@@ -97,7 +97,7 @@ pub fn append_all<H: AppendHost>(
     async move { queued.await.await }
 }
 
-/// Like `append_all`, but bypasses the queue. For callers that already run in an append job.
+/// Like `append_all`, but bypasses the `AppendQueue`. For callers that already run in one of its jobs.
 pub fn append_now<H: AppendHost>(
     host: &Rc<H>,
     appends: &[PartitionAppend],

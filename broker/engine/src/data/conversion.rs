@@ -51,8 +51,8 @@ pub struct FetchedBatches {
     pub options: DownConversion,
 }
 
-/// Down-converts the batches of one fetch, in order. The results total at most `max_bytes`, except for the
-/// first message.
+/// Down-converts the batches of one fetch, in order. The results share `max_bytes`, which only the first
+/// message of a message set may exceed.
 pub async fn to_message_sets(
     background: &Background,
     fetched: Vec<FetchedBatches>,

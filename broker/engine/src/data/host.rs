@@ -40,19 +40,19 @@ pub trait AppendHost: Host {
         &ONLY_PRIMARY
     }
 
-    /// The position of this shard's directory.
+    /// The position of this shard's directory among the online data directories.
     fn directory(&self) -> usize {
         self.log_dirs().locate(self.shard_id().0).0
     }
 
-    /// The position of the directory with this broker's replica; `None` if it has no replica, or an offline
-    /// one.
+    /// The position of the directory with this broker's replica; `None` if the broker has no replica, or an
+    /// offline one.
     fn directory_of(&self, state: &PartitionImage) -> Option<usize> {
         let me = self.broker_id();
         self.log_dirs().position(state.directory_of(me)).filter(|_| state.replicas.contains(&me))
     }
 
-    /// The shard that owns the log of a partition in this state.
+    /// The shard that owns the log of a partition whose metadata is `state`.
     fn owner(&self, id: &TopicIdPartition, state: &PartitionImage) -> ShardId {
         ShardId(self.log_dirs().owner(id, state, self.broker_id(), self.shard_count()))
     }

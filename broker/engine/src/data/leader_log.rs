@@ -45,7 +45,7 @@ impl<D: Disk> LeaderLog<D> {
         &self.log
     }
 
-    /// Whether both append through the same replica, or both without one.
+    /// Whether `self` and `other` append through the same replica, or neither has one.
     pub fn has_same_replica(&self, other: &Self) -> bool {
         self.replica.as_ref().map(Rc::as_ptr) == other.replica.as_ref().map(Rc::as_ptr)
     }

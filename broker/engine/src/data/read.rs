@@ -62,7 +62,7 @@ pub struct PartitionRead {
 
 impl PartitionRead {
     /// Returns the fetch offset if it is within the log. It may exceed the high watermark: a consumer that
-    /// has read from a replica with a higher one waits until this replica catches up.
+    /// has read from a replica with a higher high watermark waits until this replica catches up.
     fn checked_offset(&self, offsets: &LogOffsets) -> Result<Offset, ErrorCode> {
         let from = Offset(self.fetch_offset);
         let is_in_range = offsets.log_start_offset <= from && from <= offsets.log_end_offset;
@@ -161,7 +161,7 @@ pub struct ReadLimits {
     pub min_one_batch: MinOneBatch,
 }
 
-/// The results of one shard's reads, and their memory permit. Hold it until the last slice is sent.
+/// The results of one shard's reads, and their memory permit. Hold the permit until the last slice is sent.
 #[derive(Debug)]
 pub struct ShardReads {
     /// In request order.
@@ -170,8 +170,8 @@ pub struct ShardReads {
     pub permit: Option<Permit>,
 }
 
-/// Reads the partitions like [`read_all`] if they have at most `share` bytes. Otherwise reads nothing, and
-/// returns an estimate of the available bytes of each.
+/// Reads the partitions like [`read_all`] if they have at most `share` readable bytes in total. Otherwise
+/// reads nothing, and returns an estimate of each partition's readable bytes.
 pub async fn read_within<H: DataHost>(
     shard: Rc<H>,
     reads: Few<PartitionRead>,

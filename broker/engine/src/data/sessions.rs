@@ -7,8 +7,8 @@
 //!
 //! Each shard holds the sessions of its own connections, and a session moves with its connection. A client
 //! that reconnects to another shard gets `FETCH_SESSION_ID_NOT_FOUND` and creates a new session, as the
-//! protocol specifies. The numbers of sessions and of cached partitions are limited. When the cache is full,
-//! a new session is declined with id 0, which the protocol allows.
+//! protocol specifies. The numbers of sessions and of cached partitions are limited. When the cache is full
+//! and eviction cannot free enough, a new session is declined with id 0, which the protocol allows.
 //!
 //! Source: KIP-227, `org.apache.kafka.server.FetchSession`.
 

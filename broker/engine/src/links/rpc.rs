@@ -30,8 +30,9 @@ const LOGGER: &str = "broker::cluster::asking";
 const VERSION: u8 = 1;
 const REQUEST_HEADER_BYTES: usize = 9;
 const CORRELATION_BYTES: usize = 8;
-/// The receiver yields after a response of at least this size, so that the caller can charge it to a memory
-/// budget or drop it. Otherwise a fast link could exhaust memory.
+/// The receive task yields after a response of at least this size, so that the waiting caller can count the
+/// response against its memory budget, or discard it, before the next is read. Otherwise a fast link could
+/// exhaust memory.
 const LARGE_RESPONSE_BYTES: usize = 64 << 10;
 
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
@@ -91,7 +92,7 @@ impl<L: NodeLink> RpcClient<L> {
         self.connect(shard, node).await?.call(&**shard, request).await
     }
 
-    /// Closes all links that are not being opened.
+    /// Closes all links, except those that are still being dialed.
     pub fn close(&self) {
         for slot in self.nodes.take().into_values() {
             if let Some(connection) = slot.try_lock().ok().and_then(|mut slot| slot.take()) {

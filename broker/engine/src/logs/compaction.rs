@@ -22,9 +22,9 @@ use super::host::LogsHost;
 
 const LOGGER: &str = "broker::data::compaction";
 
-/// The broker-wide I/O rate of compaction while producers are active, unless a rate is configured. It covers
-/// over 100 MB of segments per second, each read twice. On a disk that is several times faster, it barely
-/// affects producers.
+/// The broker-wide I/O rate of compaction while producers are active, unless a rate is configured. Segments
+/// are read twice, so this compacts over 100 MB of them per second. On a disk that is several times faster,
+/// it barely affects producers.
 const BUSY_BYTES_PER_SECOND: f64 = 250e6;
 /// Producers count as active for this long after the last batch. Shards report their batch counts once per
 /// second.
@@ -44,7 +44,8 @@ pub async fn run<H: LogsHost + crate::remote::RemoteHost>(shard: Rc<H>) {
         loop {
             let budgets = &shard.info().budgets;
             let _permit = {
-                // Another shard releases the permit, so the shard watchdog must cover a missed wakeup.
+                // Another shard releases the permit. Mark the wait as work in flight, so that the shard
+                // watchdog detects a missed wakeup.
                 let _in_flight = shard.progress_signal().begin_work();
                 budgets.compaction_permits.acquire().await
             };
@@ -136,7 +137,8 @@ impl<H: LogsHost> CleanerHost for ShardCleanerHost<H> {
         R: Send + 'static,
         F: FnOnce() -> R + Send + 'static,
     {
-        // The result comes from another thread, so the shard watchdog must cover a missed wakeup.
+        // The result comes from another thread. Mark the wait as work in flight, so that the shard watchdog
+        // detects a missed wakeup.
         let _in_flight = self.shard.progress_signal().begin_work();
         self.shard.background().run(work).await
     }

@@ -111,8 +111,8 @@ pub async fn request<H: LogsHost + ControllerHost>(
     Ok(())
 }
 
-/// Restarts the unfinished moves of the previous process to this shard's directory. All shards must be
-/// serving.
+/// Restarts the moves into this shard's directory that the previous process left unfinished. All shards must
+/// be serving.
 pub async fn resume<H: LogsHost + ControllerHost>(shard: Rc<H>) {
     let (target, disk) = (shard.directory(), shard.store().disk());
     let path = shard.info().data_dirs.path(target);
@@ -196,7 +196,8 @@ async fn copy_and_switch<H: LogsHost + ControllerHost>(
     finished.and(if has_moved { Ok(()) } else { Err(MoveError::Cancelled) })
 }
 
-/// Charges copied bytes to the broker's rate, and returns how long to wait before the next ones.
+/// Counts copied bytes against the broker's rate limit for moves, and returns how long to wait before copying
+/// more.
 fn throttle_ms(shard: &impl LogsHost, bytes: u64) -> u64 {
     let rate = throttle::rate(&shard.image(), LOG_DIR_MOVE_RATE, shard.broker_id());
     let pace = &shard.info().budgets.moves;

@@ -29,8 +29,8 @@ pub type ShardLog = PartitionLog<DirectDisk>;
 
 const TICK: Duration = Duration::from_secs(1);
 
-/// Opens the logs of all partitions that the metadata assigns to this shard, and starts the store's
-/// background tasks.
+/// Opens the logs that the metadata assigns to this shard, and starts the store's background tasks. Logs with
+/// a complete staged copy are left to `finish_opening`.
 #[expect(clippy::disallowed_methods, reason = "the simulator opens its stores itself")]
 pub async fn open<H: LogsHost>(shard: &Rc<H>, disk: DirectDisk) -> Result<Store, Error> {
     let (dirs, position) = (&shard.info().data_dirs, shard.directory());
@@ -71,7 +71,8 @@ pub async fn open<H: LogsHost>(shard: &Rc<H>, disk: DirectDisk) -> Result<Store,
 }
 
 /// Commits a change of the shard count, and adopts the logs whose move was interrupted by a crash. Called
-/// after all shards have opened their logs, and on the first shard of a directory before the others.
+/// after all shards have opened their logs. In each data directory, the first shard calls it before the
+/// others.
 pub async fn finish_opening<H: LogsHost>(shard: &Rc<H>) -> Result<(), Error> {
     let (store, position) = (shard.store(), shard.directory());
     let context = format!("cannot redistribute the data across {} shards", shard.shard_count());

@@ -26,8 +26,8 @@ pub async fn apply_records<H: MetadataHost>(
     let mut deleted: Vec<Rc<str>> = Vec::new();
     for record in records {
         if let MetadataRecord::Topic { .. } = record {
-            // Flush pending deletions first, so that a recreated topic does not lose offsets that are
-            // committed from now on.
+            // Remove the committed offsets of the topics deleted so far. Doing so later would also remove
+            // offsets that were committed for a recreated topic in between.
             groups::on_topics_deleted(host, std::mem::take(&mut deleted));
         }
         let removed = removed_topic(host, record);
@@ -117,8 +117,8 @@ pub async fn apply_image<H: MetadataHost>(host: &Rc<H>, image: MetadataImage) ->
     Ok(())
 }
 
-/// Converts a storage error. In an additional directory it also fails the store, so that a faulty disk is
-/// offline after the restart.
+/// Converts a storage error. In a data directory other than the primary one, also fails the store, so that a
+/// faulty disk is offline after the restart.
 fn store_failed(host: &impl MetadataHost, error: &StorageError) -> ControllerError {
     if host.directory() > 0 {
         host.fail_store("cannot create or delete a log", error);

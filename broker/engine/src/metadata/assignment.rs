@@ -48,8 +48,9 @@ pub async fn remove_deleted<H: MetadataHost>(
     Ok(())
 }
 
-/// Moves the partitions that `image` does not assign to this directory to `target`, because the entries that
-/// assigned them may be lost. Partitions of deleted topics are left for [`remove_deleted`].
+/// Moves the partitions that `image` does not assign to this directory to `target`. They are not deleted,
+/// because the metadata entries that assigned them may have been lost. Partitions of deleted topics are left
+/// for [`remove_deleted`].
 pub async fn quarantine_strays(
     disk: &impl Disk,
     data_dir: &Path,
@@ -93,7 +94,7 @@ pub async fn start_store<H: MetadataHost>(
     let (position, index) = host.log_dirs().locate(host.shard_id().0);
     let is_owned = |id: &TopicIdPartition| match host.log_dirs().locate(host.owner_of(id).0) {
         (owner_position, owner) if owner_position == position => owner == index,
-        // The owning shard is on another directory.
+        // The owning shard is on another directory, so this directory's first shard handles the partition.
         _ => index == 0,
     };
     let should_keep =
@@ -114,7 +115,7 @@ async fn update_format<D: Disk>(store: &ShardStore<D>, image: &MetadataImage) ->
 fn id_from_dir_name(image: &MetadataImage, name: &str) -> Option<TopicIdPartition> {
     let (topic, number) = name.rsplit_once('-')?;
     let partition: i32 = number.parse().ok()?;
-    // The broker writes only canonical numbers, so any other spelling is a foreign directory.
+    // The broker writes only canonical numbers, so it did not create a directory with any other spelling.
     (partition.to_string() == number).then_some(())?;
     Some(TopicIdPartition::new(image.topic(topic)?.id, PartitionId(partition)))
 }
@@ -171,7 +172,8 @@ impl<'a> TopicSpec<'a> {
         partitions: &[Arc<PartitionImage>],
     ) -> Vec<PartitionSpec> {
         let name: Rc<str> = Rc::from(self.name);
-        // Every shard sees every change, and most own none of its partitions.
+        // Computed lazily: every shard sees every change, but most shards own none of the affected
+        // partitions.
         let config = LazyCell::new(|| topic_log_config(host, self.name, self.configs));
         let indexed =
             (first..).map(|index| PartitionId(index as i32)).zip(partitions.iter().map(Arc::as_ref));
@@ -209,8 +211,8 @@ fn topic_log_config<H: MetadataHost>(
     topic: &str,
     configs: &BTreeMap<String, String>,
 ) -> Rc<LogConfig> {
-    // Groups must rebalance and commit, transactions must end and ZooKeeper sessions must open and expire on
-    // a full disk too. These logs are small and compacted.
+    // Internal topics may use the reserved disk space: even on a full disk, groups must rebalance and commit,
+    // transactions must end, and ZooKeeper sessions must open and expire. These logs are small and compacted.
     let mut config = LogConfig { uses_reserve: is_internal(topic), ..host.log_config(configs) };
     if is_internal(topic) {
         // Coordinators act on what they have recorded, so it must survive a power loss regardless of
@@ -218,8 +220,8 @@ fn topic_log_config<H: MetadataHost>(
         config.flush_messages = 1;
     }
     if topic == TRANSACTION_STATE_TOPIC {
-        // A transaction's record grows when it ends. The coordinator's limits allow for that within the
-        // default size.
+        // A transaction's state record grows when the transaction ends. The coordinator's limits keep the
+        // grown record within the default `max.message.bytes`.
         config.max_message_bytes = config.max_message_bytes.max(LogConfig::default().max_message_bytes);
     }
     Rc::new(config)
@@ -258,7 +260,7 @@ pub async fn before_replay<H: MetadataHost>(
             let Some(topic) = image.topic_by_id(*topic_id) else { return Ok(()) };
             TopicSpec::from_image(topic).specs(host, first_partition.0.max(0) as usize, partitions)
         }
-        // This broker may have become one of its replicas.
+        // This broker may have become a replica of the partition.
         MetadataRecord::PartitionChange { topic_id, partition, state }
             if host.store().partition(&TopicIdPartition::new(*topic_id, *partition)).is_none() =>
         {

@@ -147,8 +147,9 @@ fn update_partition<H: MetadataHost>(
         host.notify_coordinators(ShardChange::ReplicaStopped(topic, partition));
         replicas.remove(&id);
     }
-    // A leader sends its request once per link, and it reached this shard, which was the owner before the
-    // directory changed. Closing the link makes the leader resend it.
+    // A leader's first request for the partition reached this shard, which owned the replica before its
+    // directory changed. The leader sends that request only once per link, so close the link to make it
+    // resend.
     if let Some(early_request) = (!is_owner).then(|| replicas.take_early_contact(&id)).flatten()
         && host.log_dirs().count() > 1
         && partition_image.partition_epoch > 0

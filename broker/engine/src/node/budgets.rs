@@ -9,8 +9,8 @@ use tokio::sync::Semaphore;
 
 use crate::replication::RateLimiter;
 
-/// The number of concurrent passes allowed even with fewer `log_cleaner_threads`, because a pass also waits
-/// for the disk.
+/// The number of concurrent compaction passes allowed even with fewer `log_cleaner_threads`, because a pass
+/// also waits for the disk.
 const COMPACTION_PASSES_MIN: usize = 4;
 
 /// The budgets of one broker.
@@ -26,8 +26,8 @@ pub struct Budgets {
     pub(crate) remote_fetch: RateLimiter,
     /// Reads and writes of compaction.
     pub(crate) compaction_io: Mutex<LeakyBucket>,
-    /// The batches that all shards have appended, as of their last ticks. Compaction slows down while it
-    /// grows.
+    /// The number of batches that all shards have appended, as of their last ticks. Unless a rate is
+    /// configured, compaction slows down while this number grows.
     pub(crate) appended_batches: AtomicU64,
     /// How many shards may compact concurrently. Each gets an equal part of the dedupe buffer.
     pub(crate) compaction_passes: usize,

@@ -53,8 +53,8 @@ pub struct BrokerInfo {
     pub cores_are_pinned: bool,
     /// Memory of one shard.
     pub shard_memory_bytes: u64,
-    /// `journal_file_bytes` before it was scaled to the volume. It determines the batch size limit, which
-    /// must not depend on a node's disk.
+    /// `journal_file_bytes` before it was scaled to the size of the disk. It determines the batch size limit,
+    /// which must not depend on a node's disk.
     pub unscaled_journal_file_bytes: u64,
     /// The maximum number of segment files that one shard keeps open.
     pub shard_open_segments: usize,

@@ -88,7 +88,7 @@ fn session_bytes((group, member): &SessionKey, partitions: usize) -> usize {
     SESSION_BYTES + 3 * (group.len() + member.len()) + PARTITION_BYTES * partitions
 }
 
-/// The share sessions of a broker. Methods fail with the error of the whole request.
+/// The share sessions of a broker. Its methods return errors as the response's top-level error code.
 #[derive(Debug)]
 pub struct ShareSessions {
     table: Mutex<Table>,

@@ -52,8 +52,9 @@ enum Job {
 struct JobState {
     due_ms: MonotonicMs,
     marked: BTreeSet<ObjectId>,
-    /// The topics that shared the partition's objects at the time of the mark. A new member resets the mark,
-    /// because its restore points may need the objects for longer.
+    /// The topics that shared the partition's objects at the time of the mark. If another topic starts
+    /// sharing them, the mark is reset, because restore points with that topic may need the objects for
+    /// longer.
     members: BTreeSet<Uuid>,
     /// Whether the marked objects are garbage of the manifest's own generation.
     is_own_garbage: bool,
@@ -66,7 +67,7 @@ struct JobState {
 struct Listing {
     /// The number of the oldest retained point.
     oldest_point: u64,
-    /// The highest number of a point that may have begun.
+    /// The number of the next restore point, whose round may already have begun.
     next_point: u64,
     lease_epoch: u64,
     /// `Some` while a takeover is reversible: true for a restore, false for a reclaim. The previous owner
@@ -150,8 +151,8 @@ fn tiered_topics(host: &impl RemoteHost) -> TopicsByCloneFamily {
     topics
 }
 
-/// Returns the jobs, each with its initial delay in ms. An opened manifest gets no job if its topic is
-/// missing from the metadata but not recorded as deleted.
+/// Returns the jobs, each with its initial delay in ms. A manifest that a leader has opened gets no job if
+/// its topic is missing from the metadata but not recorded as deleted.
 fn find_jobs(host: &impl RemoteHost) -> Vec<((i32, Job), i64)> {
     let (image, mut jobs) = (host.image(), Vec::new());
     for catalog_partition in host.remote().catalogs.partitions() {

@@ -15,8 +15,8 @@ use super::{RemoteHost, eviction, pages, probe};
 
 const LOGGER: &str = "broker::remote";
 
-/// The minimum interval between two checks of a log. After a failure, or a check that finds nothing to
-/// compact in the pages, the retention check interval applies.
+/// The minimum interval between two compaction attempts on a log. After an attempt that fails, or reads the
+/// manifest's pages and finds nothing to compact, the retention check interval applies.
 const BACKOFF_TICKS: i64 = 1;
 
 /// Compacts the due log that has waited longest. Returns false if no log is due.

@@ -20,8 +20,8 @@ use crate::replication::replicas;
 const BURST_MS: i64 = 300_000;
 pub(super) const RETRY_TICKS: i64 = 10;
 
-/// Deletes the segments that are past local retention. A failure keeps the segments and does not block
-/// uploads.
+/// Deletes the segments that are past local retention. After a failure, the segments are kept until a later
+/// attempt, and uploads continue.
 pub(super) async fn evict<H: RemoteHost>(host: &Rc<H>, log: &PartitionLog<H::Disk>) {
     while let Some(offsets) = log.due_eviction().filter(|_| !host.is_closing()) {
         let evicted = async {
@@ -65,7 +65,7 @@ pub(super) async fn evict_damaged<H: RemoteHost>(
 }
 
 /// Returns whether chunk verification is due for a reassignment that removes this leader. The new replicas
-/// did not copy the uploaded records, so the chunks become their only copy.
+/// did not copy the uploaded records, so the chunks become the only copy of those records.
 pub(super) fn is_reassignment_check_due<H: RemoteHost>(host: &H, writer: &ManifestWriter<H::Disk>) -> bool {
     replicas::awaits_verification(host, &writer.log.id())
         && host.now_ms() >= writer.next_verification_ms.get()

@@ -15,7 +15,8 @@ use crate::replication::release;
 
 const LOGGER: &str = "broker::remote";
 
-/// How long a follower caches a manifest. Until it expires, the follower may serve deleted records.
+/// How long a follower caches a manifest. Until the cached copy expires, the follower may serve deleted
+/// records.
 const MANIFEST_TTL_TICKS: i64 = 10;
 
 /// The tiering state of a shard's follower replicas.

@@ -1,5 +1,5 @@
-//! Paces a shard's uploads. A shard that copies without sleeping does not poll its sockets, and starves the
-//! kernel workers that complete its fsyncs on the same core.
+//! Paces a shard's uploads. A shard that copies data into upload buffers without sleeping does not poll its
+//! sockets, and starves the kernel workers that complete its fsyncs on the same core.
 
 use std::cell::Cell;
 use std::time::Duration;
@@ -8,7 +8,7 @@ use storage::MonotonicMs;
 
 use super::RemoteHost;
 
-/// The bytes that all uploads combined copy between two pauses. Allows about 100 MB/s.
+/// The number of bytes copied between two pauses, across all of the shard's uploads. Allows about 100 MB/s.
 pub(super) const STEP_BYTES: usize = 64 << 10;
 const PAUSE: Duration = Duration::from_micros(500);
 /// The duration of continuous uploading after which `LARGE_STEP_BYTES` applies, because uploads may be

@@ -1,6 +1,6 @@
 //! Checks that the bucket works, that the cluster is its [current
-//! owner](storage::remote::BackupStore::leases), and that the nodes share it: each writes
-//! `nodes/<cluster id>/<node id>`.
+//! owner](storage::remote::BackupStore::leases), and that all nodes use the same bucket. For the last check,
+//! each node writes `nodes/<cluster id>/<node id>`.
 
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -108,7 +108,7 @@ pub(super) async fn check_current<H: RemoteHost>(host: &Rc<H>) -> Result<Vec<u64
         let current = host.image().backup().filter(|current| current.owner == backup.owner)?.lease_epoch;
         leases.last().copied().filter(|highest| super::backup::lease::is_divergent_epoch(*highest, current))
     };
-    // This shard's metadata may only be lagging.
+    // This shard's metadata may merely be lagging, so catch up with the controller and check again.
     if unknown_lease().is_some() {
         let shard = Rc::clone(host);
         let synced =

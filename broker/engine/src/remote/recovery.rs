@@ -24,9 +24,9 @@ use super::{RemoteHost, copy, pages, probe, rescue};
 
 const LOGGER: &str = "broker::remote";
 
-/// How long recoveries share one listing of the points.
+/// How long manifest rebuilds share one listing of the restore points.
 const LISTING_TICKS: i64 = 5;
-/// How long recoveries share the loaded indexes of a point.
+/// How long the loaded pack indexes of a restore point stay cached after the last listing.
 const CACHE_TICKS: i64 = 60;
 
 /// The shard's logs in the newest restore point.

@@ -22,7 +22,7 @@ use super::{RemoteHost, collector, pages, probe, repair};
 
 const LOGGER: &str = "broker::remote";
 
-/// The approximate number of objects that a shard lists per tick, which is one list request.
+/// The approximate number of objects that a shard lists per tick: as many as one list request returns.
 const OBJECTS_PER_TICK: usize = 1_000;
 /// The maximum delay of the first pass, so that frequently restarted brokers also scrub.
 const FIRST_DELAY_MS: i64 = 600_000;
@@ -57,8 +57,8 @@ pub(super) struct CheckResult<'a> {
     _locks: (MutexGuard<'a, ()>, Option<MutexGuard<'a, ()>>),
 }
 
-/// Returns the offsets that are missing from both the bucket and the local disk. Empty unless this broker
-/// leads the partition.
+/// Returns the offsets of damaged chunks that the last check could not repair. Empty unless this broker leads
+/// the partition.
 pub fn missing_offsets<H: RemoteHost>(host: &H, log: &PartitionLog<H::Disk>) -> Vec<Range<Offset>> {
     let Some(writer) = host.remote().writers.borrow().get(&log.id()).cloned() else { return Vec::new() };
     let damage = writer.damage_state.damage.borrow();
@@ -84,7 +84,8 @@ impl DamageState {
         }
     }
 
-    /// Schedules a check. If only a request failed, the check merely confirms that the object is readable.
+    /// Marks the object as suspect and schedules a check. Without `is_corrupt`, as after a failed request,
+    /// the check merely confirms that the object is readable.
     fn mark_suspect(&self, object: ObjectId, is_corrupt: bool) {
         let mut suspects = self.suspects.borrow_mut();
         let offsets = suspects.entry(object).or_insert(Offset::ZERO..Offset::ZERO);
@@ -115,8 +116,9 @@ async fn load_markers<H: RemoteHost>(host: &H, writer: &ManifestWriter<H::Disk>)
     Ok(())
 }
 
-/// Checks each partition once per retention check interval, at no more than one listing per tick. Partitions
-/// with markers have priority.
+/// Checks each partition once per retention check interval, or sooner after a failure or a new suspect, but
+/// at most one partition per tick. The least recently checked goes first; on a tie, one with markers or
+/// suspects does.
 pub(super) async fn run_checks<H: RemoteHost>(host: Rc<H>) {
     let (remote, settings) = (host.remote(), &host.remote().settings);
     let (mut marked, mut marked_ms) = (BTreeSet::new(), None);

@@ -37,7 +37,7 @@ const LEASE_TICKS: i64 = 20;
 /// The sizes and intervals of tiered storage. The simulator uses small values.
 #[derive(Debug, Clone)]
 pub struct RemoteSettings {
-    /// The scheduling interval of background work.
+    /// The length of a *tick*, the scheduling interval of background work.
     pub tick_ms: i64,
     /// This shard's memory for uploads and downloads.
     pub memory_bytes: usize,
@@ -167,7 +167,8 @@ pub struct RemoteState<H: Host> {
     pub(super) backup: super::backup::State<H::Disk>,
     pub(super) health: super::health::Health,
     pub(super) point_cache: super::recovery::PointCache,
-    /// The state of the rate limiter for verification reads: the time until which their budget is spent.
+    /// The state of the rate limiter for verification reads before eviction: the time at which the bytes read
+    /// so far would be complete at the scrub rate.
     pub(super) eviction_reads_ms: Cell<Option<MonotonicMs>>,
     pub(super) rebuilds: super::jobs::Jobs<super::repair::RebuildPlan>,
     pub(super) recovery_permits: Semaphore,

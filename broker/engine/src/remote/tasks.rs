@@ -1,5 +1,5 @@
-//! Schedules the background work for a shard's tiered logs. The scheduler never wakes on a shard without a
-//! bucket or tiered logs.
+//! Schedules the background work for a shard's tiered logs. The scheduler stays idle on a shard that has
+//! neither a bucket nor tiered logs.
 
 use std::rc::{Rc, Weak};
 

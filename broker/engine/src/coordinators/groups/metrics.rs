@@ -59,7 +59,8 @@ impl GroupMetrics {
 }
 
 impl<H: Host> Groups<H> {
-    /// Adds this shard's samples. `missing` is the number of its leader partitions without a coordinator.
+    /// Adds this shard's samples. `missing` is the number of `__consumer_offsets` partitions that it leads
+    /// but that have no coordinator.
     pub fn collect(&self, shard: &str, missing: usize, samples: &mut Samples) {
         const PREFIX: &str = "kafka_server_group_coordinator_metrics";
         let mut offsets = 0;

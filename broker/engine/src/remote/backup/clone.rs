@@ -1,4 +1,5 @@
-//! Clones a topic: uploads its tail, copies its manifests, and creates a topic that starts at their ends.
+//! Clones a topic: uploads the records that are in no chunk yet (its *tail*), copies its manifests, and
+//! creates a topic whose local logs start where those manifests end.
 
 use std::collections::BTreeSet;
 use std::rc::Rc;

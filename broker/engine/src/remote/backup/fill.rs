@@ -1,8 +1,8 @@
 //! Restores a shard's logs from the packs of a restore point. Chunks stay in the bucket.
 //!
 //! Every replica fills its own log, with the same bytes, before any of them starts. After a crash it resumes
-//! at its log end offset. A damaged piece leaves a gap whose offsets count as missing, as after damage to the
-//! disk.
+//! at its log end offset. A damaged *piece* (a run of one log's batches in a pack) leaves a gap whose offsets
+//! count as missing, as after damage to the disk.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -123,8 +123,8 @@ pub(super) async fn fill<H: RemoteHost>(host: Rc<H>, metadata_offset: i64) -> Re
     Ok(Report::default())
 }
 
-/// A log whose base entry is lost starts beyond its known offsets. If it is tiered, its leader searches the
-/// bucket for its chunks.
+/// Makes each log whose base entry was in a lost pack start after the offsets that the pack may have held. If
+/// the log is tiered, its leader searches the bucket for its chunks.
 fn compensate_for_lost_packs(
     host: &impl RemoteHost,
     point: &RestorePoint,
@@ -215,7 +215,8 @@ impl<H: RemoteHost> RestoreTarget<'_, H> {
         self.append(&batch).await
     }
 
-    /// Ends the log's transactions and sessions, and registers its chunks.
+    /// Ends the log's open transactions and, in the znode log, its ZooKeeper sessions. Then marks lost
+    /// offsets as missing, and imports the log's manifest into the catalog.
     async fn finish(
         &self,
         point: &RestorePoint,

@@ -89,7 +89,8 @@ pub(super) async fn check<H: RemoteHost>(
     let backup_store = host.remote().backup_store(backup.id)?;
     let points = backup_store.points().await?;
     let leases = probe::check_current(host).await?;
-    // Release 0.3.0 has no leases.
+    // Release 0.3.0 writes no leases, so also check whether the newest restore point is ahead of this
+    // cluster's metadata.
     if let Some(newest) = points.for_owner(backup.owner).kept.last().copied()
         && !host.replicas().planted().has(PlantedBug::SnapshotDeletes)
     {
@@ -98,7 +99,7 @@ pub(super) async fn check<H: RemoteHost>(
                 newest.sequence > known.lease_epoch.saturating_add(image.next_offset() as u64)
             })
         };
-        // A controller that has been replaced cannot commit the record.
+        // Confirm by committing a no-op record, which a controller that has been replaced cannot do.
         let confirm =
             move |image: &_| Decision { records: vec![MetadataRecord::NoOp], reply: is_ahead(image) };
         if is_ahead(&host.image()) && submit(host, move |image, _| Ok(confirm(image))).await? {

@@ -1,5 +1,5 @@
-//! Restore points, restores and clones. The active controller drives them, by [steps](coord::remote::Step) on
-//! every shard.
+//! Restore points, restores and clones. The active controller drives them by sending
+//! [steps](coord::remote::Step) to every shard.
 //!
 //! | on the controller | on each shard |
 //! |---|---|

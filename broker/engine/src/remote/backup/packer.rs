@@ -118,7 +118,7 @@ pub(super) async fn pack<H: RemoteHost>(
     })
 }
 
-/// Estimates the size of a log's base entry, which no other entry exceeds.
+/// Estimates the size of a log's base entry. An incremental entry is never larger.
 fn base_bytes<H: RemoteHost>(host: &H, CutLog { log, cut, .. }: &CutLog<H::Disk>) -> u64 {
     let is_packed = match log.config().tiering {
         Some(tiering) => !tiering.is_copy_disabled && !is_backlogged(host, log),

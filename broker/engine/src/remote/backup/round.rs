@@ -1,9 +1,9 @@
 //! The controller's side of a round, which creates one restore point.
 //!
-//! The round pauses the transaction coordinators, *cuts* (records the high watermarks of) the offsets and
-//! znode logs, and then cuts the data logs. Committed offsets are therefore never ahead of the records, and a
-//! committing transaction has all of its records. An entry in the metadata log then proves that no leader
-//! changed during the round.
+//! The round pauses the transaction coordinators, *cuts* (records the high watermarks of) the consumer
+//! offsets, znode and schema logs, and then cuts the data logs. Committed offsets are therefore never ahead
+//! of the records, and a committing transaction has all of its records. An entry in the metadata log then
+//! proves that no leader changed during the round.
 
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -196,7 +196,8 @@ async fn cut_logs<H: RemoteHost>(
 async fn commit_barrier<H: RemoteHost>(host: &Rc<H>) -> Result<MetadataImage, TieringError> {
     let tiers_all = host.remote().settings.tiers_all_topics;
     let confirmed = submit(host, move |image, _| {
-        // A topic that is too new to be tiered would be restored empty.
+        // Enable tiering for topics created since the scheduler last did so. They would otherwise be restored
+        // empty.
         let mut records = if tiers_all { tier_all_topics(image) } else { Vec::new() };
         records.push(MetadataRecord::NoOp);
         let mut reply = image.clone();

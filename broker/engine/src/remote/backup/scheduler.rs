@@ -44,8 +44,8 @@ pub(in crate::remote) async fn run<H: RemoteHost>(host: Rc<H>) {
         }
         let has_backup = host.image().backup().is_some();
         match Box::pin(run_backup_cycle(&host, attempt)).await {
-            // The backup was just created. Stay due, so that the first point is written once the lease is
-            // acquired.
+            // The backup was just created. Leave `due_ms` unchanged, so that the first point is written as
+            // soon as the lease is acquired.
             Ok(()) if !has_backup && host.image().backup().is_some() => attempt = 0,
             Ok(()) => {
                 (due_ms, attempt) = (start_ms + (settings.listing_interval_ms() - settings.tick_ms / 2), 0)

@@ -123,7 +123,8 @@ impl<H: RemoteHost> Verifier<'_, H> {
                     self.record_read(progress, piece.bytes as usize).await?;
                     self.backup_store.read(sizes, pack, &[piece]).await?.remove(0).map(drop)
                 }
-                // Reading a piece of a lost pack fails without a request to the bucket.
+                // An empty piece stands for records in a lost pack. Reading it yields the error without a
+                // request to the bucket.
                 _ if piece.bytes == 0 => {
                     self.backup_store.read(sizes, pack, &[piece]).await?.remove(0).map(drop)
                 }
