@@ -34,7 +34,8 @@ pub(super) fn offset_bytes(metadata: &str) -> usize {
     160 + metadata.len()
 }
 
-/// The size of a pending transactional offset or a commit record. Both hold the group id and topic name.
+/// The size of a pending transactional offset or an OffsetCommit record. Both hold the group id and topic
+/// name.
 pub(super) fn pending_offset_bytes(group_id: &str, topic: &str, metadata: &str) -> usize {
     512 + group_id.len() + topic.len() + metadata.len()
 }
@@ -44,7 +45,7 @@ pub(super) fn member_bytes<'a>(names: impl IntoIterator<Item = &'a str>) -> usiz
     1_024 + 2 * names.into_iter().map(str::len).sum::<usize>()
 }
 
-/// The size of a member id that was issued but has not joined yet.
+/// The size of a pending member: a client that has been issued a member id but has not joined yet.
 pub(super) fn pending_member_bytes(member_id: &str) -> usize {
     256 + member_id.len()
 }
@@ -105,8 +106,8 @@ pub(super) struct Claimant<'a> {
     pub group_id: &'a str,
     /// Bytes already granted to the same request, which the pool's usage does not include yet.
     pub claimed_bytes: usize,
-    /// Whether the memory is normally never released. If so, the reserve does not track the group to credit a
-    /// later release.
+    /// Whether the memory is normally never released. If so, the reserve does not track the group, so a later
+    /// release is not credited to the principal.
     pub is_permanent: bool,
 }
 

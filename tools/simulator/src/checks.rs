@@ -23,8 +23,8 @@ impl World {
         }
     }
 
-    /// Ends a node's exemption from the check: for a wiped node once it has registered, and for a damaged
-    /// node once it is unfenced.
+    /// Ends a node's exemption from `check_candidates`: for a wiped node once it has registered, and for a
+    /// damaged node once it is unfenced.
     fn update_exemptions(&mut self) {
         for node in 0..self.nodes.len() {
             self.nodes[node].is_wiped &= !self.is_registered(node);

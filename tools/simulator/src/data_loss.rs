@@ -83,7 +83,8 @@ impl World {
         self.oracle.count("damaged data directories", 1);
     }
 
-    /// Flips a byte of a committed batch on one replica, or of a different batch on each.
+    /// Flips a byte of a committed batch on one electable replica or, with `on_all`, of a different batch on
+    /// each.
     pub(super) fn flip_bytes(&mut self, on_all: bool) {
         let partitions: Vec<_> = self.partitions().map(|(id, state)| (id, state.clone())).collect();
         let Some((id, state)) = self.random.pick(&partitions) else { return };
@@ -122,8 +123,8 @@ impl World {
             && self.partitions().all(|(_, state)| survives(state))
     }
 
-    /// Whether a node's metadata may be rolled back. A restored voter keeps voting until it is detected, so
-    /// the other voters must have everything that it has acknowledged.
+    /// Whether a node's metadata may be rolled back. A restored voter keeps voting until the rollback is
+    /// detected, so the other voters must have everything that it has acknowledged.
     fn may_roll_back(&self, node: usize, term: u64, last_index: u64) -> bool {
         let covers = |status: QuorumStatus| {
             let mut others =

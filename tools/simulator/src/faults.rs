@@ -106,7 +106,7 @@ pub(crate) enum Fault {
 }
 
 impl World {
-    /// Injects a random fault, and schedules the next one.
+    /// Schedules the next fault, and injects a random one if the profile allows its kind.
     pub(super) fn next_fault(&mut self) {
         if self.is_ending {
             return;
@@ -206,8 +206,8 @@ impl World {
         self.crash_leader(leader, &others, (20_000, 150_000));
     }
 
-    /// Blocks traffic to `broker` from all but the share group's coordinator, for long enough that it loses
-    /// its leaderships without noticing.
+    /// Blocks traffic to `broker` from all brokers except the share group's coordinator, for long enough that
+    /// `broker` becomes a stale leader.
     fn isolate_with_coordinator(&mut self, broker: BrokerId) {
         let coordinator_partition = PartitionId(partition_of_group(queues::GROUP, 2));
         let coordinator = self

@@ -234,7 +234,7 @@ pub(crate) struct ClassicRequest {
 #[derive(Debug, Clone)]
 pub(crate) enum ClassicOperation {
     Join,
-    /// From the group leader, carries the assignment of each member.
+    /// Carries the assignment of each member if the sender is the group leader.
     Sync(Vec<(String, Bytes)>),
     Heartbeat,
     Leave,

@@ -62,7 +62,7 @@ pub(crate) struct Oracle {
     pub pending_checks: BTreeMap<TopicIdPartition, Offset>,
     /// The first violation.
     pub violation: Option<Violation>,
-    /// Event counters, which show whether a run has exercised anything.
+    /// Event counters, which show what a run has exercised.
     pub counts: BTreeMap<&'static str, u64>,
 }
 
@@ -557,7 +557,8 @@ impl Oracle {
         }
     }
 
-    /// Checks at the end of a run that all batches of each acknowledged commit are committed.
+    /// Checks at the end of a run that, for each transaction reported as committed, every acknowledged batch
+    /// has a commit marker.
     pub(crate) fn check_transactions(&mut self) {
         if let Err((id, text)) = self.transactions.check() {
             self.fail(Some(id), text);

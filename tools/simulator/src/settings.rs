@@ -91,8 +91,8 @@ impl Settings {
 
 /// The maximum number of brokers that are also controllers.
 pub(crate) const CONTROLLERS: i32 = 3;
-/// How often a broker checks its wall clock and whether log maintenance is due. Virtual microseconds, like
-/// everything that ends with `_us`.
+/// How often a broker checks its wall clock and whether log maintenance is due. Like every value whose name
+/// ends in `_us`, it is in microseconds of virtual time.
 pub(crate) const TICK_US: u64 = 100_000;
 /// `controller.quorum.election.timeout.ms`
 pub(crate) const ELECTION_TIMEOUT: Duration = Duration::from_millis(240);

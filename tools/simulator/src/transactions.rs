@@ -199,8 +199,9 @@ impl Transactions {
                     "{transactional_id} has the epoch that is reserved for markers: {current:?}"
                 ));
             }
-            // A coordinator retires a producer id only if a partition is ahead of it. That requires losing
-            // committed data, which the simulation never does.
+            // A prepared transaction is prepared again only when the coordinator retires its producer id
+            // because a partition is ahead of the coordinator. That requires losing committed data, which
+            // must not happen while this check applies.
             if let Some(before) = self.states.insert(transactional_id, current.clone())
                 && before.state.prepared().is_some()
                 && current.state.prepared().is_some()
@@ -392,7 +393,8 @@ impl Transactions {
         }
     }
 
-    /// Checks at the end of a run that all batches of each acknowledged commit are committed.
+    /// Checks at the end of a run that, for each transaction reported as committed, every acknowledged batch
+    /// has a commit marker.
     pub(crate) fn check(&self) -> Result<(), (TopicIdPartition, String)> {
         for (transaction, status) in self.statuses.iter().filter(|(_, status)| status.reported == Some(true))
         {

@@ -327,7 +327,8 @@ impl World {
                 }
             }
             Event::ShardTimer { node, incarnation, due_us } => {
-                // An earlier timer supersedes the event; acting on it would schedule the next one twice.
+                // Ignore the event if one with an earlier deadline has superseded it. Otherwise the next
+                // timer would be scheduled twice.
                 if self.nodes[node].incarnation == incarnation
                     && self.nodes[node].shard_due_us == Some(due_us)
                 {
@@ -498,7 +499,8 @@ impl World {
         }
     }
 
-    /// The arrival time of a message between a client and a broker, which preserves their order.
+    /// The arrival time of a message between a client and a broker. Messages in the same direction stay in
+    /// order.
     fn client_arrival_us(&mut self, from: Address, to: Address) -> u64 {
         let at_us = self.now_us + self.network.delay_us(&mut self.random);
         let last_us = self.client_arrivals_us.entry((from, to)).or_default();

@@ -39,7 +39,7 @@ pub struct ClassicGroup {
     pub(super) members: BTreeMap<Rc<str>, ClassicMember>,
     /// Member ids by group instance id.
     pub(super) static_members: BTreeMap<Rc<str>, Rc<str>>,
-    /// Member ids that were issued (KIP-394) but have not joined yet.
+    /// Member ids that were issued (KIP-394) to clients that have not joined yet.
     pub(super) pending_join_members: BTreeSet<Rc<str>>,
     /// Members that have not sent SyncGroup in this generation.
     pub(super) pending_sync_members: BTreeSet<Rc<str>>,
@@ -151,7 +151,7 @@ impl ClassicGroup {
         self.state_timestamp_ms
     }
 
-    /// Whether any issued member id has yet to join (KIP-394).
+    /// Whether any client has been issued a member id but has not joined yet (KIP-394).
     pub fn has_pending_members(&self) -> bool {
         !self.pending_join_members.is_empty()
     }
@@ -204,7 +204,7 @@ impl ClassicGroup {
         self.member_bytes + self.subscription_bytes + self.protocol_type.as_deref().map_or(0, str::len)
     }
 
-    /// Tracks a member id that was issued but has not joined yet.
+    /// Tracks a member id that was issued to a client that has not joined yet.
     pub(super) fn add_pending(&mut self, member_id: Rc<str>) {
         let bytes = memory::pending_member_bytes(&member_id);
         if self.pending_join_members.insert(member_id) {

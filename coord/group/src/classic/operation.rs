@@ -262,7 +262,7 @@ impl ClassicOperation<'_> {
         }
     }
 
-    /// Starts a new member's session timer with the new member join timeout.
+    /// Starts a new member's session timer with `NEW_MEMBER_JOIN_TIMEOUT_MS`.
     pub(super) fn start_new_member_session(&mut self, member_id: Rc<str>) {
         self.schedule_session(member_id, NEW_MEMBER_JOIN_TIMEOUT_MS);
     }

@@ -154,7 +154,7 @@ fn classic_metadata(request: &JoinGroupRequest<'_>) -> ClassicMember {
 }
 
 impl ConsumerGroup {
-    /// Whether all classic members support at least one common protocol among `names`.
+    /// Whether at least one protocol in `names` is supported by all classic members.
     fn supports_any_protocol<'a>(&self, mut names: impl Iterator<Item = &'a str>) -> bool {
         names.any(|name| {
             let mut classic = self.members.values().filter_map(|member| member.classic.as_ref());

@@ -1,9 +1,9 @@
 //! The working copy of a consumer group during a decision.
 //!
 //! A decision is a sequence of dependent steps: a member joins, the group epoch is bumped, the target
-//! assignment is computed, and the member is reconciled. The records of each step are immediately replayed
-//! into a copy of the group, by the same code that replays them into the real group after the append. A
-//! decision without records makes no copy.
+//! assignment is computed, and the member is reconciled. The records of each step but the last are
+//! immediately replayed into a copy of the group, by the same code that replays them into the real group
+//! after the append. A decision without records makes no copy.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;

@@ -138,7 +138,7 @@ pub(super) struct HeartbeatResult {
     pub has_progressed: bool,
     /// Whether a new target assignment was computed.
     pub has_new_target: bool,
-    /// The time until a delayed target assignment.
+    /// The time until the next target assignment may be computed, if it has been postponed.
     pub delay_ms: Option<i32>,
     pub rebalance_timeout_ms: i32,
 }

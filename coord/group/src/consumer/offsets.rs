@@ -66,8 +66,8 @@ impl ConsumerGroup {
     }
 }
 
-/// A commit may carry an older member epoch if the member has owned all of its partitions since that epoch
-/// (KIP-1251).
+/// A commit may carry an older member epoch if the member has owned every partition in the commit since that
+/// epoch (KIP-1251).
 fn check_commit_epoch<'p>(
     member: &Member,
     epoch: i32,

@@ -20,7 +20,8 @@ pub(super) struct Reconciliation<'a, F: Fn(TopicIdPartition) -> bool> {
     pub target: &'a Partitions,
     /// The owned partitions that the request reports; `None` if it omits them.
     pub owned: Option<&'a Partitions>,
-    /// Whether the request is a join, in which case the member is not still applying an earlier assignment.
+    /// Whether the request is a join. A joining member cannot be in the middle of applying an earlier
+    /// assignment.
     pub is_joining: bool,
     /// Whether a partition belongs to another member.
     pub belongs_to_another: F,

@@ -211,8 +211,7 @@ impl GroupCoordinator {
         if self.admits_members(group_id, growth) { Ok(()) } else { Err(GroupError::out_of_memory()) }
     }
 
-    /// Cancels the timers of the static member whose instance id `member_id` is about to take over, if there
-    /// is one.
+    /// If `member_id` is about to take over another member's instance id, cancels that member's timers.
     pub(super) fn cancel_replaced_member_timers(
         &mut self,
         group_id: &str,

@@ -38,12 +38,13 @@ struct BatchBudget {
 }
 
 impl BatchBudget {
-    /// Charges one tombstone, and returns whether it fits.
+    /// Counts one tombstone against the limit, and returns whether it fits.
     fn take(&mut self, group_id: &str, topic: &str) -> bool {
         self.take_bytes(group_id.len() + topic.len())
     }
 
-    /// Charges a record with `bytes` of content, and returns whether it fits. The first record always fits.
+    /// Counts a record with `bytes` of content against the limit, and returns whether it fits. The first
+    /// record always fits.
     fn take_bytes(&mut self, bytes: usize) -> bool {
         let is_first = self.bytes == 0;
         self.bytes += bytes + 32;

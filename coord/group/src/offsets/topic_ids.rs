@@ -1,9 +1,9 @@
 //! Ties committed offsets to topic ids, so that a new topic does not inherit the offsets of a deleted one
 //! with the same name.
 //!
-//! OffsetFetch hides an offset whose topic id is not the current one. A scan, after each load and each expiry
-//! round, removes the offsets of topics whose deletion the metadata has recorded, and adds the id to offsets
-//! that were stored without one. An offset whose topic is merely unknown is kept.
+//! OffsetFetch hides an offset whose topic id is not the current one. After each load and each expiry scan, a
+//! separate scan removes the offsets of topics whose deletion the metadata has recorded, and adds the id to
+//! offsets that were stored without one. An offset whose topic is merely unknown is kept.
 
 use std::ops::Bound;
 use std::rc::Rc;

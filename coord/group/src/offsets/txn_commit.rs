@@ -1,6 +1,6 @@
 //! TxnOffsetCommit (KIP-98, KIP-447), and replay of its records and of transaction markers.
 //!
-//! Source: `OffsetMetadataManager.commitTransactionalOffset`, `replayEndTransactionMarker`.
+//! Follows Kafka's `OffsetMetadataManager.commitTransactionalOffset` and `replayEndTransactionMarker`.
 
 use coord_base::coordinator::Producer;
 use protocol::ErrorCode;

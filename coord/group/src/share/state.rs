@@ -63,7 +63,7 @@ impl Ranges<Progress> {
 /// The full state of a share partition, or a delta to it.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ShareState {
-    /// The fencing token. Only the token of the latest load may write; 0 means none.
+    /// The fencing token; 0 means none. A write must carry the token of the latest load.
     pub token: i64,
     /// The epoch of the leader that loaded the state; -1 after a reset.
     pub leader_epoch: i32,

@@ -1,8 +1,8 @@
 //! The coordinator's store of share partition states.
 //!
 //! Each state has two keys: a snapshot, and a cumulative update with all later changes. Compaction therefore
-//! keeps everything needed, and a fragmented state is not rewritten for each acknowledgement. A new snapshot
-//! is written once the total size of the updates reaches that of a snapshot.
+//! keeps everything needed, and a state with many runs is not rewritten for each acknowledgement. A new
+//! snapshot is written once the total size of the updates reaches that of a snapshot.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;

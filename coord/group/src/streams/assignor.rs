@@ -144,7 +144,8 @@ struct Process {
     members: BTreeSet<(usize, usize)>,
 }
 
-/// The task count of a process's least loaded member, and the process's tasks per 1,000 members.
+/// Orders processes by load: first the task count of the least loaded member, then the mean task count per
+/// member, times 1,000.
 type Rank = (usize, usize);
 
 impl Process {

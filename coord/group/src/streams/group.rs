@@ -150,7 +150,7 @@ impl StreamsGroup {
         ]);
     }
 
-    /// Applies one of the group's records, other than its own tombstone.
+    /// Applies one of the group's records. The caller handles the tombstone that deletes the group.
     pub(super) fn replay(&mut self, record: &GroupRecord<'_>) {
         match record {
             GroupRecord::StreamsGroupMetadata(_, Some(value)) => {

@@ -141,7 +141,7 @@ impl GroupCoordinator {
             task_offset_interval_ms: config("streams.task.offset.interval.ms"),
             acceptable_recovery_lag: overrides.streams_acceptable_recovery_lag,
             required_tags: overrides.streams_rack_aware_tags.as_deref().unwrap_or_default(),
-            // A member that reports other tasks may have missed a response.
+            // A member whose reported tasks differ from its assignment may have missed a response.
             include_tasks: is_joining
                 || next.is_some_and(|next| next.assigned != before.assigned)
                 || owned.is_some_and(|owned| owned != *assigned),
@@ -225,7 +225,8 @@ impl GroupCoordinator {
         }
     }
 
-    /// The time until the next assignment is allowed. Tasks of deleted topics are revoked immediately.
+    /// The time until the next assignment is allowed. The assignment interval does not apply while the topics
+    /// are not ready, so that tasks of deleted topics are revoked immediately.
     fn streams_delay_ms(&self, group_id: &str, transient: &TransientState, layout: &Layout) -> Option<i32> {
         let initial = transient
             .first_assignment_at

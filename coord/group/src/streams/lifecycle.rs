@@ -36,8 +36,9 @@ impl GroupCoordinator {
         Err(GroupError::new(ErrorCode::GROUP_ID_NOT_FOUND, message))
     }
 
-    /// Applies a record of a streams group. A value replaces a group of another type: in a compacted log,
-    /// offsets can come first and create a classic group. A tombstone never affects another type.
+    /// Applies a record of a streams group. A record with a value replaces a group of another type, because
+    /// in a compacted log, offsets can come first and create a classic group. A tombstone never removes a
+    /// group of another type.
     pub(crate) fn replay_streams_group(&mut self, record: &GroupRecord<'_>) {
         let Some(group_id) = group_id_of(record) else { return };
         let exists = matches!(self.groups.get(group_id), Some(Group::Streams(_)));

@@ -18,8 +18,8 @@
 //! | `lifecycle` | replay, timeouts and failed appends |
 //!
 //! Epochs work as in [`consumer`](super::consumer) groups. A *member* is one stream thread. The members of
-//! one *process* share a state directory. Two invariants hold: a task is active on at most one member, and at
-//! most one member of a process holds it.
+//! one *process* share a state directory. There are two invariants: a task is active on at most one member,
+//! and at most one member of each process holds the task in any role.
 
 mod assignor;
 mod describe;

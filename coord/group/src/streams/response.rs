@@ -38,7 +38,7 @@ pub(super) struct HeartbeatOutcome<'a> {
     pub member: &'a Member,
     pub layout: &'a Layout,
     pub transient: &'a TransientState,
-    /// The time until a delayed assignment.
+    /// The time until the next target assignment may be computed, if it has been postponed.
     pub delay_ms: Option<i32>,
     pub heartbeat_interval_ms: i32,
     pub task_offset_interval_ms: i32,
@@ -160,7 +160,8 @@ impl HeartbeatOutcome<'_> {
                 tasks.standby.extend(current.assigned.standby.iter().cloned());
             }
         }
-        // Largest first, so that a task visits only the topics that have its partition.
+        // Sort by descending partition count, so that the search for a task's inputs can stop at the first
+        // topic that lacks its partition.
         let mut inputs = Inputs::new();
         for (topic, subtopology) in &self.group.topology.readers {
             inputs

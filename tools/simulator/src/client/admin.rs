@@ -59,7 +59,8 @@ impl Admin {
         self.has_created_topics |= self.base.metadata.partitions.len() >= 5;
         if !self.has_created_topics {
             self.base.needs_metadata = true;
-            // A delayed write may expire the chosen restore point, so later attempts use the newest one.
+            // The chosen restore point may have expired because of a delayed write, so after 100 attempts use
+            // the newest one.
             self.attempts += 1;
             match env.oracle.tiering.and_then(|profile| profile.restores_to_ms) {
                 Some(time_ms) => self

@@ -2,9 +2,9 @@
 //! start offset exactly once and in order.
 //!
 //! It starts at the offset that ListOffsets returns. Like a real client, it validates its position with the
-//! leader before it fetches in a new leader epoch (KIP-320). If the position's epoch is unknown or ended
-//! below the position, a real client would reset its offset and skip or reread records. No committed record
-//! is lost in the simulation, so that is a violation.
+//! leader before it fetches in a new leader epoch (KIP-320). If the leader does not know the position's
+//! epoch, or the epoch ended below the position, a real client would reset its offset and skip or reread
+//! records. The simulation must not lose committed records, so either case is a violation.
 
 use std::collections::BTreeMap;
 

@@ -134,7 +134,7 @@ impl Ownership {
         Some((OffsetOperation::Commit(id, offset), Request::CommitOffset(key, offset, member)))
     }
 
-    /// Returns a description unless every partition has an owner in the group.
+    /// Describes how many data partitions have an owner in the group, or returns `None` if all do.
     pub(crate) fn pending_work(&self, metadata: &ClusterMetadata, oracle: &Oracle) -> Option<String> {
         let (owned, total) = (oracle.owned_partitions(self.group), metadata.data_partitions().count());
         (owned != total)

@@ -83,8 +83,9 @@ impl Producer {
         }
         let is_idle = env.is_ending || self.idle_from_us.is_some_and(|from_us| env.now_us >= from_us);
         env.oracle.idle_producers.extend((is_idle && self.batches.is_empty()).then_some(self.producer_id));
-        // A real client receives responses in order. Here later responses can overtake a lost one, so limit
-        // the batches after the oldest: the leader must still be able to deduplicate its retry.
+        // A real client receives responses in order. Here later responses can arrive although an earlier one
+        // was lost, so limit the number of batches created after the oldest unacknowledged one: the leader
+        // must still be able to deduplicate a retry of that batch.
         let has_capacity = self.batches.front().is_none_or(|oldest| oldest.later_batches + 1 < IN_FLIGHT_MAX);
         if !is_idle && self.partition.is_some() && has_capacity {
             self.batches.iter_mut().for_each(|batch| batch.later_batches += 1);

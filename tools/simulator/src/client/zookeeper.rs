@@ -54,7 +54,7 @@ struct Session {
 #[derive(Debug)]
 struct Connection {
     broker: BrokerId,
-    /// The tree's leader and leader epoch in the committed metadata when the connection was opened.
+    /// The leader and leader epoch of `__znodes` in the committed metadata when the connection was opened.
     leadership: Option<(BrokerId, LeaderEpoch)>,
     broker_incarnation: Option<u64>,
     has_session: bool,
@@ -81,7 +81,7 @@ fn encode_frame(xid: i32, request: &zk::Request<'_>) -> Bytes {
     writer.into_frame().into()
 }
 
-/// The tree's leader and leader epoch in the latest committed metadata.
+/// The leader and leader epoch of `__znodes` in the latest committed metadata.
 fn leadership(env: &ClientEnv<'_>) -> Option<(BrokerId, LeaderEpoch)> {
     let partition = env.oracle.committed_image.topic(ZNODES_TOPIC)?.partitions.first()?;
     Some((partition.leader, partition.leader_epoch))

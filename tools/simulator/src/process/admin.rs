@@ -1,5 +1,5 @@
-//! Requests of the admin client. Like the broker's handlers, they submit a decision to the active controller
-//! and wait until it is applied.
+//! Handles the admin client's commands. Like the broker's handlers, this module submits a decision to the
+//! active controller and waits until it is applied.
 
 use std::rc::Rc;
 

@@ -88,7 +88,8 @@ impl LogContent {
     /// A copy that is restricted to `start..end`.
     pub(crate) fn within(&self, start: Offset, end: Offset) -> LogContent {
         let batches = self.batches_from(start).iter().take_while(|batch| batch.span.end_offset <= end);
-        // Deleted records may have reappeared in the log, but this copy no longer has them.
+        // Deleted records may reappear in the real log, but the model no longer has them, so `start` may have
+        // to be raised.
         LogContent { start: start.max(self.start.min(end)), end, batches: batches.cloned().collect() }
     }
 

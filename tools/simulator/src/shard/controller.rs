@@ -120,8 +120,9 @@ pub(super) fn controller_config(
 }
 
 impl Shard {
-    /// Stops the process on an error from the partition logs, which an injected fault may have caused. The
-    /// controller never sees such an error, so every failure that it reports is a violation.
+    /// Stops the process on an error from the partition logs, which an injected fault may have caused. Such
+    /// an error never reaches the controller, so every failure that the controller does report is a
+    /// violation.
     async fn stop_on_log_error(&self, result: Result<(), impl ToString>) {
         if let Err(reason) = result.map_err(|error| error.to_string()) {
             self.fail(reason);

@@ -13,7 +13,7 @@ use crate::random::Random;
 /// change there can leave a plausible batch.
 const UNCHECKED_BYTES: usize = 16;
 
-/// Flips a bit of `batch` in the segment that holds it. Returns false if none does yet.
+/// Flips a bit of `batch` in the segment that holds it. Returns false if the batch is not in a segment yet.
 pub(super) fn flip_in_batch(
     disk: &SimDisk,
     batch: &StoredBatch,
@@ -38,8 +38,8 @@ pub(super) fn flip_in_batch(
 /// Corrupts, truncates or removes a file of a stopped node, or removes its directory. Returns a description
 /// for the trace.
 ///
-/// The loss of the journal's last commit looks like a torn write, so a node that `is_relied_on` loses its
-/// whole journal or none of it.
+/// `is_relied_on` means that the node is unfenced or has an electable replica. Such a node loses its whole
+/// journal or none of it, because the loss of only the last commit would look like a torn write.
 pub(super) fn damage_file(disk: &SimDisk, is_relied_on: bool, random: &mut Random) -> String {
     // A real broker rebuilds the layout file in startup code that is not simulated.
     let files: Vec<PathBuf> = data_files(disk).filter(|path| !path.ends_with("layout")).collect();

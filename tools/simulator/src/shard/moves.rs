@@ -1,7 +1,7 @@
 //! Moves of replicas to another data directory.
 //!
-//! A simulated broker has one shard, so the replica resumes in its old directory. A temporary store takes
-//! over the copy instead, on a snapshot of the disk after a power loss.
+//! A simulated broker has only one shard, so the replica resumes in its old directory. To check the copy, a
+//! temporary store opens it on a snapshot of the disk that simulates a power loss.
 
 use std::path::Path;
 use std::pin::pin;
@@ -33,8 +33,8 @@ pub(super) async fn move_replica(shard: &Rc<Shard>, config: StoreConfig) {
     // An injected fault may fail the move, which is not a violation.
     if let Ok(mut copy) = copy_live(shard, &log).await {
         set_directory(shard, id, true, None).await;
-        // A copy has the undetected damage of its source, and a reassignment may have deleted the source by
-        // now.
+        // Check the copy only if its source is intact: the copy inherits any undetected damage, and a
+        // reassignment may have deleted the source by now.
         if copy.finish().await.is_ok()
             && log.is_movable()
             && was_intact

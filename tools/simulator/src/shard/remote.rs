@@ -18,7 +18,8 @@ use super::{Event, Shard};
 use crate::random::Random;
 use crate::tiering::BucketClient;
 
-/// Settings with limits small enough to cause pages, multipart uploads and readers that wait for memory.
+/// Settings with limits small enough to exercise manifest pages, multipart uploads and readers that wait for
+/// memory.
 pub(super) fn remote_settings(seed: u64) -> RemoteSettings {
     let mut random = Random::new(seed);
     RemoteSettings {

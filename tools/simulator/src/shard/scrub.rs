@@ -14,7 +14,7 @@ use super::incarnation::read_up_to;
 /// Scrubs only occasionally, so that readers often hit damage first. Must not run concurrently with
 /// compaction.
 pub(super) async fn scrub(shard: &Rc<Shard>) {
-    // Startup has not marked the restored logs yet.
+    // The disks were restored from a backup, and startup has not yet marked their logs for repair.
     if shard.read_identity().is_ok_and(|identity| identity.is_some_and(|identity| identity.has_stale_logs)) {
         return;
     }
@@ -25,7 +25,8 @@ pub(super) async fn scrub(shard: &Rc<Shard>) {
     if stats.undrained_bytes > 0 {
         shard.events.push(Event::Count("retained files seen"));
     }
-    // A repair on an undamaged node reveals a false positive since the last call.
+    // If an undamaged node has repaired a segment since the last call, it has mistaken intact data for
+    // damage.
     let repaired = (damage_count == 0).then_some(stats.repaired_segments);
     if shard.repaired_segments.replace(repaired).zip(repaired).is_some_and(|(before, now)| before != now) {
         shard.emit(Event::Violation(None, "an intact log was treated as damaged".to_owned()));

@@ -52,7 +52,7 @@ impl Manifests {
 }
 
 impl Oracle {
-    /// Checks a replica that has restarted at `start`. It must have the state of the idle idempotent
+    /// Checks a replica whose log has restarted at `start`. It must have the state of the idle idempotent
     /// producers whose last batch is below that offset.
     pub(crate) fn check_seeded_producers(&mut self, log: &PartitionLog<impl Disk>, start: Offset) {
         // A leader that has lost its checkpoints knows only the producers of its local records.

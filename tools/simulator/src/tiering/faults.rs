@@ -97,8 +97,8 @@ impl World {
         status.is_some_and(|status| status.last_index <= self.oracle.committed_index())
     }
 
-    /// Advances the started copy after every event. An operator deletes a topic in the copy, and its oracle
-    /// is ignored.
+    /// Advances the cluster copy, if it has started. Runs after every event. The copy periodically tries to
+    /// delete `t0`, as an operator might. Violations that the copy's own oracle finds are ignored.
     pub(crate) fn advance_cluster_copy(&mut self) {
         let Some(ClusterCopy { world, started_us: Some(started_us), .. }) = self.cluster_copy.as_deref_mut()
         else {

@@ -99,9 +99,9 @@ impl World {
             return Some(text);
         }
         let (id, newest) = bucket.checked.last_key_value()?;
-        // Skip the orphan check in two cases. A controller whose clock was ahead keeps a predecessor's
-        // restore points for days. Chunks that a cluster copy uploaded before it detected the lease are kept
-        // if their writer or offsets are ahead of the partition's.
+        // Skip the orphan check in two cases. First, a controller whose clock was ahead keeps a predecessor's
+        // restore points for days. Second, chunks that a cluster copy uploaded before it detected the
+        // original's newer lease are kept if their writer or offsets are ahead of the partition's.
         if bucket.points().has_predecessor(id.owner)
             || self.cluster_copy.as_ref().is_some_and(|copy| copy.has_started())
         {

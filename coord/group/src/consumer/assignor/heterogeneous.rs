@@ -107,8 +107,8 @@ impl Assignment {
             if max_load <= min_load + 1 {
                 break;
             }
-            // No member is both donor and recipient: a donor's load stays above every recipient's until the
-            // loop ends.
+            // No member both gives and receives a partition: until the loop ends, a donor's load never falls
+            // below a recipient's.
             let Some(position) = owned.get_mut(&donor).and_then(Vec::pop) else {
                 recipients.push(Reverse((min_load, recipient)));
                 continue;
