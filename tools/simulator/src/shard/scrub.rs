@@ -14,7 +14,8 @@ use super::incarnation::read_up_to;
 /// Scrubs only occasionally, so that readers often hit damage first. Must not run concurrently with
 /// compaction.
 pub(super) async fn scrub(shard: &Rc<Shard>) {
-    // The disks were restored from a backup, and startup has not yet marked their logs for repair.
+    // The logs may lack acknowledged data, as after a restore from a backup, and startup has not marked them
+    // as stale yet.
     if shard.read_identity().is_ok_and(|identity| identity.is_some_and(|identity| identity.has_stale_logs)) {
         return;
     }
