@@ -6,9 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use coord_base::config::{
-    ALL_BROKERS, ConfigResourceType, ReplicationConfig, TopicDefaults, replication_config,
-};
+use coord_base::config::{ConfigResourceType, ReplicationConfig, TopicDefaults, replication_config};
 use coord_base::error::CoordError;
 use coord_base::types::{BrokerId, PartitionId};
 use storage::TopicIdPartition;
@@ -38,7 +36,7 @@ pub struct ClusterView<'a> {
 /// controller's image is ahead of what its node has applied, and a stale minimum would make replicas eligible
 /// while the leader commits without them.
 pub fn current_defaults(applied: &TopicDefaults, image: &MetadataImage) -> TopicDefaults {
-    let configs = image.resource_configs(ConfigResourceType::Broker, ALL_BROKERS);
+    let configs = image.resource_configs(ConfigResourceType::Broker, "");
     applied.with_cluster_min_insync_replicas(configs.get("min.insync.replicas").map(String::as_str))
 }
 
@@ -322,7 +320,7 @@ pub fn alter_replica_configs(
                 resource_name,
                 config,
                 value,
-            } if resource_name == ALL_BROKERS && config == "min.insync.replicas" => {
+            } if resource_name.is_empty() && config == "min.insync.replicas" => {
                 new_defaults = Some(view.defaults.with_cluster_min_insync_replicas(value.as_deref()));
             }
             _ => {}

@@ -469,7 +469,7 @@ fn a_cluster_wide_min_isr_takes_effect_before_the_node_applies_it() {
     for (value, expected) in [(Some("3"), 3), (None, 1)] {
         let record = MetadataRecord::ResourceConfig {
             resource_type: ConfigResourceType::Broker,
-            resource_name: ALL_BROKERS.to_owned(),
+            resource_name: String::new(),
             config: "min.insync.replicas".to_owned(),
             value: value.map(str::to_owned),
         };
