@@ -52,7 +52,7 @@ pub struct ApiSpec {
     /// The highest advertised version.
     pub max_version: i16,
     pub handled_by: HandledBy,
-    /// The permissions that the handler checks, as documented in `docs/protocol.md`.
+    /// The permissions that the handler checks, as documented in `docs/reference/requests.md`.
     pub permissions: &'static [RequiredPermission],
     /// Whether the API is fully supported. If not, it is advertised only with `unstable_api_versions_enable`.
     pub is_stable: bool,
