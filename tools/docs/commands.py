@@ -6,10 +6,10 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from pages import Outcome, Page
-from patience import wait_until
 from programs import PROGRAMS, SMALL_BROKER, output, run
 
 from broker import Broker
+from patience import wait_until
 
 # A line is executed only if it consists of these programs, and not of filters alone, whose input may not exist.
 FILTERS = {"grep", "jq", "tee", "wc", "head"}
