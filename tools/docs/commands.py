@@ -112,7 +112,7 @@ def executed(page: Page) -> Iterator[Outcome]:
         if not re.search(r'topic create orders|"name": "orders"', examples):
             output("brokerctl", "topic", "create", "orders", *(["--config", "remote.storage.enable=true"] if needs_backup else []))
         if needs_backup:
-            wait_until("a restore point exists", lambda: run("brokerctl", "cluster", "verify").returncode == 0)
+            wait_until("a restore point exists", lambda: run("brokerctl", "cluster", "verify").returncode == 0, 60, pause=0.2)
         Path(broker.folder, "server.properties").write_text("log.dirs=kafka-logs\n")
         Path(broker.folder, "broker.log").touch()
         for line in script:
