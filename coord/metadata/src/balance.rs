@@ -192,7 +192,8 @@ impl<'a> Plan<'a> {
         self.assigned[&from].iter().copied().filter(move |index| self.can_move(*index, from, to))
     }
 
-    /// Pairs of a broker with more of `amount` and one with less, the largest difference first.
+    /// Each `(difference, from, to)` for which `amount(from)` is at least `amount(to)`, the largest
+    /// difference first.
     fn unequal_pairs(&self, amount: impl Fn(i32) -> u64) -> Vec<(u64, i32, i32)> {
         let brokers = || self.racks.keys().copied();
         let pairs = brokers().flat_map(|from| brokers().map(move |to| (from, to)));

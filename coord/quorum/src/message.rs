@@ -44,8 +44,8 @@ const WIRE_TYPES: [MessageType; 11] = [
     DIVERGED,
 ];
 
-/// The response of a diverged node to a heartbeat. `raft` never sends this type. Releases before 0.4.0 reject
-/// it and close the link.
+/// The message type with which a diverged node responds to a heartbeat. `raft` never sends this type.
+/// Releases before 0.4.0 reject it and close the link.
 pub(super) const DIVERGED: MessageType = MessageType::MsgUnreachable;
 
 /// The reason why a message was rejected.

@@ -257,8 +257,8 @@ impl QuorumNode {
         Ok(())
     }
 
-    /// Whether the current leader is a node other than `node`. `raft` never clears a learner's leader, so a
-    /// leader counts only within the election timeout.
+    /// Whether a leader is known, and is a node other than `node`. `raft` never clears a learner's leader, so
+    /// a leader counts only within the election timeout.
     fn has_other_leader_than(&self, node: u64) -> bool {
         let raft = &self.raft.raft;
         ![INVALID_ID, node].contains(&raft.leader_id) && raft.election_elapsed < self.config.election_ticks
@@ -612,7 +612,7 @@ impl QuorumNode {
         self.applied
     }
 
-    /// The last entry in this node's log, committed or not.
+    /// The index of the last entry in this node's log, committed or not.
     pub fn last_index(&self) -> u64 {
         self.raft.raft.raft_log.last_index()
     }

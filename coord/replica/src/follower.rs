@@ -20,7 +20,7 @@ pub(super) struct Follower {
     pub(super) leader: BrokerId,
     /// The offset below which the log is known to match the leader's. `None` until the first matching append.
     pub(super) match_end: Option<Offset>,
-    /// The last offset acknowledged to the leader.
+    /// The durable end offset that was last acknowledged to the leader.
     pub(super) acknowledged: Offset,
     pub(super) leader_positions: LeaderPositions,
     /// The round and the value of the last log start offset reported to the leader.
@@ -43,8 +43,8 @@ impl Follower {
 /// The action that the caller must take for the batches of an [`Append`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum AppendOutcome {
-    /// Store nothing: the message has another leader epoch or does not match the log. On a mismatch, the
-    /// reply reports where the logs may agree.
+    /// Store nothing: this replica is not a follower, or the message has another leader epoch or does not
+    /// match the log. On a mismatch, the reply reports where the logs may agree.
     Rejected,
     /// The message is inconsistent or would remove committed records, so the leader or the follower is
     /// corrupt. Take the partition offline.
@@ -61,7 +61,8 @@ pub enum AppendOutcome {
     Store {
         /// Set if the local log cannot be continued with the leader's.
         restart_at: Option<Offset>,
-        /// The log end before the batches are appended. The truncated records were never committed.
+        /// The offset to truncate to before the batches are appended. The truncated records were never
+        /// committed.
         truncate_to: Option<Offset>,
         /// The number of leading batches that the log already has.
         skip: usize,

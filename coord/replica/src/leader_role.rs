@@ -108,8 +108,8 @@ impl Replica {
         }
     }
 
-    /// Sets the offset at which followers that have none of this leader's records begin to copy. It must be a
-    /// batch boundary.
+    /// Sets the offset at which followers that have none of this leader's local records begin to copy. It
+    /// must be a batch boundary.
     pub fn set_tiered_end(&mut self, tiered_end: Offset) {
         if let State::Leader(leader) = &mut self.state {
             leader.tiered_end = tiered_end.min(self.log.end());

@@ -16,7 +16,8 @@ pub struct BatchSpan {
 }
 
 /// The header of the batches that a leader sends to a follower. Appends are pipelined. Without batches, the
-/// message probes whether the logs match up to `previous_end`, or carries a new high watermark.
+/// message probes whether the logs match up to `previous_end`, or carries a new high watermark or log start
+/// offset.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Append {
     pub leader_epoch: LeaderEpoch,

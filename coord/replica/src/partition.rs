@@ -53,7 +53,7 @@ pub enum Effect {
 /// The role of a replica in the current leader epoch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Role {
-    /// The partition has no leader, or the leader is unknown.
+    /// The partition has no known leader, or this broker is no longer one of its replicas.
     Leaderless,
     Follower {
         leader: BrokerId,
@@ -165,7 +165,8 @@ impl Replica {
         }
     }
 
-    /// Whether the ISR has at least `min.insync.replicas` members. Nothing is committed while it does not.
+    /// Whether this replica leads and its ISR has at least `min.insync.replicas` members. Nothing is
+    /// committed with fewer.
     pub fn has_min_isr(&self) -> bool {
         match &self.state {
             State::Leader(leader) => leader.isr.committed.len() >= self.min_insync_replicas,

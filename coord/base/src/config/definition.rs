@@ -229,7 +229,7 @@ impl ConfigDefinition {
         }
     }
 
-    /// Checks that this broker supports an otherwise valid value. The error message suggests an alternative.
+    /// Checks that this broker supports an otherwise valid value. The error message gives the reason.
     pub fn check_supported(&self, value: &str) -> Result<(), InvalidConfigValue> {
         self.check_supported_as(self.name, value)
     }

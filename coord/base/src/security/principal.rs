@@ -10,7 +10,7 @@ pub const USER: &str = "User";
 ///
 /// JDK versions and earlier releases of this broker spell some certificate subjects differently. Those
 /// spellings are the principal's aliases: an ACL, super user or quota that names one of them applies too.
-/// Compare with [`Principal::is`].
+/// Use [`Principal::is`] for comparisons.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Principal {
     text: Arc<str>,

@@ -70,7 +70,7 @@ pub struct TokenBucket {
 pub struct Admission {
     /// The number of leading mutations that are admitted.
     pub admitted: usize,
-    /// Time until the bucket is no longer overdrawn; 0 if the client need not wait.
+    /// The time until the bucket is no longer overdrawn; 0 if the client need not wait.
     pub throttle_time_ms: i32,
 }
 

@@ -50,7 +50,8 @@ pub fn create_cluster(
     Decision { records, reply: cluster_id }
 }
 
-/// Registers a broker and replies with its new epoch. A retry from the same process gets its existing epoch.
+/// Registers a broker and replies with its new epoch. A retry from the same process, with the same rack and
+/// listeners, gets its existing epoch.
 ///
 /// An unfenced registration of another incarnation must be fenced first, unless `takes_over` is set: the
 /// caller holds the data directory's lock, so the previous process has exited.

@@ -13,7 +13,7 @@ use crate::image::{MetadataImage, TopicImage};
 pub enum ElectionType {
     /// Elects the first replica.
     Preferred,
-    /// Elects any live replica, at the risk of data loss.
+    /// Elects any live replica of a leaderless partition, at the risk of data loss.
     Unclean,
 }
 

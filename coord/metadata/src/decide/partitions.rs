@@ -137,7 +137,7 @@ pub(super) fn reserve_partitions(
     Ok(())
 }
 
-/// Rejects a request that creates too many partitions.
+/// Rejects a partition count that exceeds the limit per request.
 pub(super) fn check_count(partitions: usize) -> Result<(), CoordError> {
     if partitions > MAX_PARTITIONS_PER_REQUEST {
         let message = "Excessively large number of partitions per request.";

@@ -44,7 +44,7 @@ impl ConsumerGroupMigrationPolicy {
     }
 }
 
-/// The configs of the group coordinator; each field is Kafka's name with underscores.
+/// The configs of the group coordinator; a field for a single config has its name, with underscores.
 #[derive(Debug, Clone, PartialEq)]
 pub struct GroupConfig {
     /// `group.min.session.timeout.ms`: the minimum session timeout that a classic member may request.

@@ -43,14 +43,14 @@ impl GroupOverrides {
         }
     }
 
-    /// The group's value of a config in [`BOUNDED`], clamped to the broker's current limits.
+    /// The group's value of a config in [`BOUNDED`]. An override is clamped to the broker's current limits.
     pub fn bounded_value(&self, name: &str, broker: &GroupConfig) -> i32 {
         let index = bounded::position(name).expect("the name is in BOUNDED");
         let row = broker.bounded[index];
         self.bounded[index].map_or(row.default, |value| value.max(row.min).min(row.max))
     }
 
-    /// The group's session timeout, clamped to the broker's current limits.
+    /// The group's session timeout. An override is clamped to the broker's current limits.
     pub fn session_timeout_ms(&self, broker: &GroupConfig) -> i32 {
         match self.consumer_session_timeout_ms {
             Some(value) => value
@@ -60,7 +60,7 @@ impl GroupOverrides {
         }
     }
 
-    /// The group's heartbeat interval, clamped to the broker's current limits.
+    /// The group's heartbeat interval. An override is clamped to the broker's current limits.
     pub fn heartbeat_interval_ms(&self, broker: &GroupConfig) -> i32 {
         match self.consumer_heartbeat_interval_ms {
             Some(value) => value
