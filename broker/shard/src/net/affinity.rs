@@ -35,7 +35,7 @@ pub(crate) struct Affinity {
 pub(crate) enum AffinityDecision {
     /// The window is not full yet.
     Undecided,
-    /// No other shard dominates, or the cooldown has not expired.
+    /// No other shard has dominated two consecutive windows, or the cooldown has not expired.
     Stay,
     /// The connection should move to this shard.
     Move(ShardId),

@@ -125,7 +125,7 @@ impl Link {
         self.is_closed.get()
     }
 
-    /// Sends the segments as one frame, without copying them.
+    /// Sends the segments as one frame. They are not copied in user space, except by encryption.
     ///
     /// Frames are sent in the order in which their futures were first polled. The future completes when the
     /// kernel has accepted the frame, so a caller that awaits it has at most one frame queued. A frame above

@@ -11,11 +11,11 @@ pub enum Purpose {
     Replication,
     /// Requests and responses between transaction coordinators and partition leaders.
     Transactions,
-    /// Console requests that are forwarded to another node, and their responses. Version 1 nodes do not
-    /// accept these links.
+    /// Console requests that are forwarded to another node, and their responses. Releases that support only
+    /// format version 1 do not accept these links.
     Console,
-    /// Traffic of the dialer's ZooKeeper clients, forwarded to the node that hosts the tree. Version 1 nodes
-    /// do not accept these links.
+    /// Traffic of the dialer's ZooKeeper clients, forwarded to the node that hosts the tree. Releases that
+    /// support only format version 1 do not accept these links.
     Znodes,
     /// Records that a damaged replica requests from another replica. Requires format version 2.
     Repair,

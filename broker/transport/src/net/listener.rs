@@ -56,7 +56,8 @@ pub fn bind(address: &HostPort, shards: usize) -> io::Result<Listeners> {
     Err(last_error)
 }
 
-/// Like [`bind`], but does not wait for a port that is in use. For optional listeners.
+/// Like [`bind`], but if the port is in use, tries the host's next address instead of waiting. For optional
+/// listeners.
 pub fn try_bind(address: &HostPort, shards: usize) -> io::Result<Listeners> {
     let mut last_error =
         io::Error::new(io::ErrorKind::NotFound, "the host name does not resolve to any address");

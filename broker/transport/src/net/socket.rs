@@ -1,4 +1,4 @@
-//! System calls on connected sockets. None of them blocks.
+//! System calls on sockets. None of them blocks.
 
 use std::io::{self, IoSlice};
 use std::os::fd::{AsRawFd, BorrowedFd, OwnedFd};

@@ -162,7 +162,8 @@ impl ZeroCopySends {
         self.next_sequence = self.next_sequence.wrapping_add(1);
     }
 
-    /// Releases the slices of completed sends, and returns whether there were any.
+    /// Reads completion notifications, releases the slices of those sends, and returns whether there were
+    /// any.
     pub fn reap(&mut self, socket: &impl AsRawFd, counters: &ZeroCopyCounters) -> bool {
         let mut reaped = false;
         while !self.pending.is_empty() {

@@ -33,7 +33,8 @@ use crate::net::DispatchOutcome;
 use crate::shard::Shard;
 
 const RECORD_LIMIT_MODE: i8 = 1;
-/// The delay of a response that has only errors, because clients refetch immediately after most errors.
+/// The delay of a response that has only errors other than NOT_LEADER_OR_FOLLOWER, because clients refetch
+/// immediately after them.
 const ERROR_BACKOFF: Duration = Duration::from_millis(100);
 
 /// Responds when the acknowledgements are durable, and there are records or the wait is over.

@@ -84,7 +84,7 @@ async fn add_for_broker(
     response
 }
 
-/// Returns the unknown and unauthorized partitions. If there are any, none of the partitions is added.
+/// Returns the unknown and unauthorized partitions. If there are any, the caller adds none of the partitions.
 fn rejected_partitions<'a>(
     call: &Call,
     topics: &'a [AddPartitionsToTxnTopic<'_>],
