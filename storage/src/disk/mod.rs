@@ -182,11 +182,11 @@ pub trait DiskFile: 'static {
     /// fails. If the future is dropped the write may still reach the disk.
     async fn write_at(&self, pos: u64, buf: &FrozenBuf, len: usize) -> DiskResult<()>;
     /// Reads up to `len` bytes at `pos` (no alignment needed); fewer only at the end of the file. Large reads
-    /// are not copied.
+    /// are not copied, unless they go through glommio's ring.
     async fn read_at(&self, pos: u64, len: usize) -> DiskResult<Bytes>;
     /// Makes all writes that have returned durable, and the file's length with them.
     async fn sync_data(&self) -> DiskResult<()>;
-    /// Reserves space so that the file is at least `len` bytes long; new bytes read as zeros.
+    /// Extends the file with zeros to at least `len` bytes, and reserves the space if the file system can.
     /// Note that the first write to such space still costs a metadata commit; see [`zero_fill`].
     async fn preallocate(&self, len: u64) -> DiskResult<()>;
     /// Truncates the file, or extends it with zeros.

@@ -39,8 +39,8 @@ pub fn file_system_space(path: &Path) -> io::Result<FileSystemSpace> {
 }
 
 /// Whether [`sync_file_system`] is durable on the file system of `path`, including a flush of the device
-/// cache. True for ext4 and XFS. Others (FUSE, network file systems) report success without forwarding the
-/// sync.
+/// cache. True for ext4 and XFS. Some others (FUSE, network file systems) report success without forwarding
+/// the sync.
 pub(super) fn has_durable_syncfs(path: &Path) -> io::Result<bool> {
     const EXT4: u64 = 0xef53;
     const XFS: u64 = 0x5846_5342;

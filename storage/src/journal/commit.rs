@@ -71,8 +71,8 @@ impl CommitBuffers {
         Self { uses_chunks, remainder: None, packer: Packer::new(PACK_BYTES), sizes: RecentSizes::default() }
     }
 
-    /// Returns the unused part of a chunk for a commit of at least `bytes`, or `None` while commits are
-    /// small.
+    /// Returns the unused part of a chunk for a commit of at least `bytes`. `None` if chunks are disabled,
+    /// recent commits were small, or `bytes` exceeds a quarter of a chunk.
     fn take_chunk(&mut self, disk: &impl Disk, bytes: usize) -> Option<IoBuf> {
         let is_large = self.sizes.newest_first.iter().any(|recent| *recent >= LARGE_COMMIT_BYTES);
         (self.uses_chunks && is_large && bytes <= CHUNK_BYTES / 4).then(|| {
@@ -196,8 +196,8 @@ impl<F> OpenCommit<F> {
         }
     }
 
-    /// Closes the commit to new entries. A buffer that is at most half full is replaced by a smaller one,
-    /// because cached batches will pin it.
+    /// Closes the commit to new entries. Unless the commit is packed or in a chunk, a buffer that is at most
+    /// half full is replaced by a smaller one, because cached batches will pin it.
     pub(crate) fn seal<D: Disk<File = F>>(
         mut self,
         disk: &D,

@@ -182,8 +182,8 @@ impl<F> Ring<F> {
         self.used.len() + self.ready.len() + self.retired.len() + self.preparing
     }
 
-    /// Returns the next maintenance task. Recycling has priority. The ring grows when no file is ready, and
-    /// either the current file is missing or over half full, or an entry was rejected.
+    /// Returns the next maintenance task. Recycling has priority. The ring grows, up to `max_files`, when no
+    /// file is ready, and either the current file is missing or over half full, or an entry was rejected.
     pub(crate) fn next_task(&mut self, config: &JournalConfig) -> Option<MaintenanceTask<F>> {
         if let Some(recycle) = self.next_recycle_task(config) {
             return Some(recycle);

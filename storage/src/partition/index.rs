@@ -126,7 +126,7 @@ impl SegmentIndex {
         self.offsets.len()
     }
 
-    /// Whether no batch has been indexed.
+    /// Whether there are no offset entries.
     pub fn is_empty(&self) -> bool {
         self.offsets.is_empty()
     }

@@ -254,7 +254,7 @@ impl<D: Disk> PartitionLog<D> {
     }
 
     /// The size of the whole batches in `from..upper`, capped at `cap`. Exact for cached batches, and
-    /// estimated for those only in segments.
+    /// estimated for those only in segments. In tiered storage, only downloaded batches count.
     ///
     /// # Errors
     /// The error that [`read`](Self::read) would return for `from`.

@@ -22,7 +22,7 @@ const LOGGER: &str = "storage::partition::recover_damage";
 
 impl<D: Disk> LogInner<D> {
     /// Reconciles `segments`, the files found on disk, with the checkpoint. A segment that is missing or has
-    /// the wrong size is marked as corrupt.
+    /// the wrong size is marked as corrupt. The active segment may be larger than in the checkpoint.
     pub(super) async fn reconcile_segments(
         &self,
         segments: &mut Vec<SegmentMeta>,

@@ -68,8 +68,8 @@ impl std::ops::AddAssign for CleanStats {
     }
 }
 
-/// Adds the keys at or above offset `from` to the map. If the map fills up, returns the first offset that was
-/// not added.
+/// Adds the keys at or above offset `from` to the map, skipping markers and aborted records. If the map fills
+/// up, returns the first offset that was not added.
 ///
 /// # Errors
 /// [`BadBatch`]: the bytes are damaged.
