@@ -12,7 +12,7 @@
 //! | [`group`] | `coord-group` | the group coordinator: groups of all types, and committed offsets |
 //! | [`znode`] | `coord-znode` | ZooKeeper's tree of znodes, its sessions and watches |
 //! | [`transaction`] | | the transaction coordinator |
-//! | [`share`] | | share partitions: locks, acknowledgements and retries of a queue's records |
+//! | [`share`] | | share partitions: locks, acknowledgements and retries of records |
 //! | [`remote`] | | the catalog of tiered storage, and the protocol for creating restore points |
 //! | [`recovery`] | | rebuilding the quorum from one node's log after a majority is lost |
 //! | [`client_metrics`] | | the metrics requested from a client, and the admission of its pushes |

@@ -13,7 +13,7 @@ use crate::{BrokerRegistration, PartitionImage, TopicImage};
 
 pub use storage::data_dir::FormatVersion;
 
-/// The message for a node that has committed metadata which the quorum has lost.
+/// The advice to the operator of a node that has committed metadata which the quorum has lost.
 pub const DIVERGED_ADVICE: &str = "keep its data directory, which may hold the only copy, stop all nodes, and run 'brokerctl quorum recover' on it; see \"A voter was rolled back\" in docs/cluster.md";
 
 /// A class of problems.

@@ -76,7 +76,8 @@ impl BrokerSessions {
         self.last_contact_ms.get(&broker).copied().unwrap_or(self.started_ms)
     }
 
-    /// Restarts all sessions, after the controller itself has stalled and missed heartbeats.
+    /// Restarts all sessions and clears the full disks, after the controller itself has stalled and missed
+    /// heartbeats.
     pub fn reset(&mut self, now_ms: MonotonicMs) {
         *self = BrokerSessions::new(now_ms);
     }
@@ -101,8 +102,8 @@ impl BrokerSessions {
         }
     }
 
-    /// The unfenced brokers without contact for `session_ms` (`broker.session.timeout.ms`), oldest contact
-    /// first. The caller fences each in a separate decision.
+    /// The ids and epochs of the unfenced brokers without contact for `session_ms`
+    /// (`broker.session.timeout.ms`), oldest contact first. The caller fences each in a separate decision.
     pub fn expired(
         &self,
         image: &MetadataImage,

@@ -16,7 +16,7 @@ pub const PRIMARY_DIRECTORY: Uuid = Uuid::nil();
 /// The directories of a broker. The primary one has no id here.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct LogDirs {
-    /// The directories in use, in the order in which they get shards.
+    /// The directories in use besides the primary one, in the order in which they get shards.
     pub online: Vec<Uuid>,
     /// The directories that have failed or are missing, but may return with their data.
     pub offline: Vec<Uuid>,

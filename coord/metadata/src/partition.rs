@@ -39,8 +39,9 @@ pub struct PartitionImage {
     pub adding_replicas: Box<[BrokerId]>,
     /// Replicas that a reassignment removes on completion (KIP-455); part of `replicas` until then.
     pub removing_replicas: Box<[BrokerId]>,
-    /// The latest leader epoch that began with an unclean election, or [`LeaderEpoch::UNKNOWN`]. A replica
-    /// whose high watermark dates from an earlier epoch may have to truncate below it.
+    /// The latest leader epoch that began with an unclean election, a topic clone or a quorum recovery;
+    /// otherwise [`LeaderEpoch::UNKNOWN`]. A replica whose high watermark dates from an earlier epoch may
+    /// have to truncate below it.
     pub last_unclean_epoch: LeaderEpoch,
     /// Replicas that lack some of their records until they are repaired. They are in the ISR only if no
     /// intact replica is.
@@ -297,7 +298,8 @@ impl PartitionImage {
     }
 
     /// Starts a reassignment to `target` (KIP-455). The new replicas are added, and the old ones are removed
-    /// once all of `target` are in sync. `None` if the replicas already equal `target`.
+    /// once all of `target` are in sync. `None` if no reassignment is in progress and the replicas already
+    /// equal `target`.
     pub fn reassigned(&self, target: &[BrokerId], context: &TransitionContext<'_>) -> Option<PartitionImage> {
         if !self.is_reassigning() && *self.replicas == *target {
             return None;

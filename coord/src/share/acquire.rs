@@ -16,8 +16,8 @@ const DELAY_CHECK_MS: i64 = 10_000;
 /// The interval for rechecking a batch that has expired by the wall clock while the validated clock lags.
 const EXPIRY_CHECK_MS: i64 = 500;
 /// The maximum lag of the validated clock (`Now::validated`) at which batches still expire by the wall clock.
-/// That clock is updated only periodically, and waiting for it would stall a queue whose backlog is as old as
-/// its TTL.
+/// That clock is updated only periodically, and waiting for it would stall a share partition whose backlog is
+/// as old as its TTL.
 const VALIDATED_CLOCK_LAG_MS: i64 = 60_000;
 
 /// The remaining acquisition limits of one fetch.

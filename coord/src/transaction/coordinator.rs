@@ -248,7 +248,7 @@ impl TransactionCoordinator {
         self.fence(id, true)
     }
 
-    /// Writes tombstones for idle ids, except those with an unfinished transaction.
+    /// Writes tombstones for idle ids, except those with an unfinished transaction or waiting requests.
     fn expire(&mut self) -> Output {
         let oldest_ms = self.now.validated.0 - self.config.transactional_id_expiration_ms;
         let is_idle = |entry: &&Entry| {

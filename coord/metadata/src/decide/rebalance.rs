@@ -60,7 +60,8 @@ pub fn start_moves(view: ClusterView<'_>, planned: &mut VecDeque<Move>, moves_ma
     Decision { records, reply: () }
 }
 
-/// Cancels the reassignments that add a replica on a broker that is `full` or has been unregistered.
+/// Cancels the reassignments that add a replica on a broker that is `full` or has been unregistered. Replies
+/// with their number.
 pub fn cancel_moves(view: ClusterView<'_>, full: &BTreeSet<BrokerId>) -> Decision<usize> {
     let mut records = Vec::new();
     for topic in view.image.topics() {

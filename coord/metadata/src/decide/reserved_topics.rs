@@ -13,7 +13,7 @@ const ADJUSTABLE: [&str; 3] = [
     "follower.replication.throttled.replicas",
 ];
 
-/// Configs that may be set back to the values that the broker creates the topic with.
+/// The configs with which the broker creates the ZooKeeper tree's topic. Each may be set back to this value.
 const FIXED: [(&str, &str); 5] = [
     ("cleanup.policy", "compact"),
     ("compression.type", "uncompressed"),

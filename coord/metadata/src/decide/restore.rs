@@ -21,8 +21,8 @@ pub const EPOCH_JUMP: i32 = 1 << 16;
 /// broker epochs are taken.
 pub const ID_JUMP: i64 = 1 << 32;
 
-/// Topics that clients create while they wait for the restore, which replaces them. The caller checks that
-/// the znode tree is empty.
+/// Internal topics that client requests may have created before the restore, which replaces them. The caller
+/// checks that the znode tree is empty.
 const REPLACED_TOPICS: [&str; 3] =
     [GROUP_METADATA_TOPIC, TRANSACTION_STATE_TOPIC, coord_base::names::ZNODES_TOPIC];
 

@@ -70,10 +70,11 @@ fn token_bytes(token: &DelegationToken) -> usize {
     TOKEN_BYTES + principals.map(|principal| PRINCIPAL_BYTES + principal.as_str().len()).sum::<usize>()
 }
 
-/// Renews or removes a token on behalf of `principal`. Replies with the new expiry time.
+/// Renews or removes a token on behalf of `principal`. Replies with the new expiry time, which is `now_ms`
+/// for a removal.
 ///
 /// # Errors
-/// The token does not exist or has expired, or the principal may not change it.
+/// The token does not exist, the principal may not change it, or it has expired before a renewal.
 pub fn alter_token(
     image: &MetadataImage,
     id: &str,
