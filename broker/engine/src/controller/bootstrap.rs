@@ -13,8 +13,8 @@ use crate::node::Error;
 
 const LOGGER: &str = "broker::controller::start";
 
-/// The cluster that a node without a metadata log joins; `None` if it may bootstrap one. A node that has
-/// partitions never bootstraps.
+/// The cluster that a node without a metadata log joins; `None` if it may bootstrap one, or is not a voter. A
+/// node that has partitions never bootstraps.
 pub(super) async fn find_cluster<H: ControllerHost>(
     shard: &Rc<H>,
     disk: &H::Disk,
@@ -60,7 +60,7 @@ pub(super) fn has_other_voters(shard: &impl ControllerHost) -> bool {
 }
 
 /// The voters with which this node would bootstrap a quorum, sorted so that all of them write the same log.
-/// Empty if this node is not a voter.
+/// Only this node if no voters are configured, and empty if they are configured without it.
 pub(super) fn initial_voters<H: ControllerHost>(shard: &Rc<H>) -> Vec<BrokerId> {
     let voters = &shard.controller_config().voters;
     if voters.is_empty() {

@@ -1,5 +1,5 @@
-//! Controller commands for handlers on any shard. A command runs on shard 0, and returns once all shards have
-//! applied its records.
+//! Controller commands for handlers on any shard. A command runs on shard 0 of the active controller. Most
+//! return once all shards of this node have applied their records.
 
 use std::borrow::Cow;
 use std::collections::HashMap;
@@ -334,7 +334,8 @@ pub async fn elect_leaders<H: ControllerHost>(
     submit_with_view(shard, move |view| Ok(decide_elect_leaders(view, &partitions, election))).await
 }
 
-/// Starts, changes or cancels reassignments. Returns one result per partition, in order.
+/// Starts, changes or cancels reassignments; a standalone node only validates them. Returns one result per
+/// partition, in order.
 pub async fn reassign_partitions<H: ControllerHost>(
     shard: &Rc<H>,
     reassignments: Vec<(String, PartitionId, Reassignment)>,

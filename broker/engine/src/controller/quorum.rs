@@ -466,7 +466,7 @@ impl<H: ControllerHost> Quorum<H> {
         async move { result_rx.await.unwrap_or(Err(ControllerError::Stopped)) }
     }
 
-    /// The current term, if this node is the leader and has applied all entries of earlier terms.
+    /// The current term, if this node is the leader and all entries of earlier terms are committed.
     pub fn active_term(&self) -> Option<u64> {
         let node = self.node.borrow();
         node.is_active_leader().then(|| node.term())

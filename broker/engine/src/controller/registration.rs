@@ -2,8 +2,9 @@
 //! AllocateProducerIds, AlterPartition, UpdateRaftVoter, ReportReplicas, SetReplicaDirectory, and the empty
 //! CreateTopics of [`sync_metadata`](super::commands::sync_metadata).
 //!
-//! A broker that is not a voter becomes a learner before it is registered, so that it receives the log.
-//! Responses wait for the commit, but not for this node's own shards, which may still be opening their logs.
+//! A broker that is not a voter becomes a learner (an observer in KRaft) before it is registered, so that it
+//! receives the log. Responses wait for the commit, but not for this node's own shards, which may still be
+//! opening their logs.
 
 use std::rc::Rc;
 

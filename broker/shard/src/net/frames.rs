@@ -154,7 +154,7 @@ pub(crate) struct FrameReader {
 }
 
 impl FrameReader {
-    /// Whether a frame is partially received.
+    /// Whether a frame is partially received, or saved input has not been parsed yet.
     pub(crate) fn is_inside_frame(&self) -> bool {
         self.partial.is_some() || !self.carry.is_empty()
     }

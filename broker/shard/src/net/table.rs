@@ -54,7 +54,8 @@ pub struct ConnectionLimits {
     pub queued_response_bytes: usize,
     /// `connections.max.idle.ms`
     pub idle_timeout: Duration,
-    /// The maximum record lock duration of a share group.
+    /// The maximum record lock duration of a share group. It extends the idle timeout of a connection with a
+    /// share session.
     pub share_lock_max: Duration,
     /// How long a client may stall within a request, or leave responses unread.
     pub stall_timeout: Duration,

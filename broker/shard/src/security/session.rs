@@ -28,7 +28,8 @@ pub struct Session {
     pub client_address: IpAddr,
     /// The name of the listener.
     pub listener: Arc<str>,
-    /// Whether the client is a node of this cluster, which bypasses authorization.
+    /// Whether the client is a node of this cluster or a console operator. Both bypass authorization and
+    /// quotas.
     pub is_node: bool,
     /// Whether the client may create delegation tokens: it has authenticated, and not with a token.
     pub may_create_tokens: bool,
@@ -65,7 +66,7 @@ impl Session {
         Requester { principal: &self.principal, host: self.client_address }
     }
 
-    /// Returns `request` with the session as its trailer. A node's session adds none.
+    /// Returns `request` with the session as its trailer. A node's or operator's session adds none.
     pub fn append_to(&self, request: &Bytes) -> Bytes {
         if self.is_node {
             return request.clone();
