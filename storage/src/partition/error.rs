@@ -13,7 +13,7 @@ pub enum AppendError {
     /// The partition is deleted or being deleted.
     #[error("the partition has been deleted")]
     Deleted,
-    /// The partition is damaged, and rejects appends until it is repaired.
+    /// The partition is damaged and awaits repair, or is still being loaded from tiered storage.
     #[error("the partition is offline: {0}")]
     Offline(Rc<str>),
     /// The log is being truncated to follow a new leader.
@@ -140,7 +140,7 @@ pub enum ReadError {
     /// The partition is deleted or being deleted.
     #[error("the partition has been deleted")]
     Deleted,
-    /// The partition's data is damaged.
+    /// The partition is damaged, or is still being loaded from tiered storage.
     #[error("the partition is offline: {0}")]
     Offline(Rc<str>),
     /// This replica has lost the records from `first` to `last`.

@@ -445,7 +445,7 @@ impl LogState {
         log.check_invariants();
     }
 
-    /// Removes the producers that have been idle for `expiration_ms`.
+    /// Removes the producers that have been idle for `expiration_ms` and have no open transaction.
     pub(crate) fn expire_producers(&mut self, now_ms: MonotonicMs, expiration_ms: i64) {
         self.log.producers.expire(now_ms, expiration_ms);
         self.log.check_invariants();
@@ -484,7 +484,8 @@ impl LogState {
         self.log.config = config;
     }
 
-    /// Registers a signal that fires when the high watermark advances, or the log is deleted or goes offline.
+    /// Registers a signal that fires when the high watermark or the last stable offset advances, or the log
+    /// is deleted or goes offline.
     pub(crate) fn subscribe(&mut self, signal: &Rc<WakeSignal>) {
         match self.log.is_online() {
             true => self.log.waiters.subscribe(signal),

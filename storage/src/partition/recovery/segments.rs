@@ -29,7 +29,7 @@ const LOGGER: &str = "storage::partition::recover";
 pub(crate) struct RecoveryFindings {
     /// Summaries of the batches that the journal may reference instead of containing, by base offset.
     large_batches: BTreeMap<Offset, [u8; 8]>,
-    /// Whether the active segment's file has trailing data after its last valid batch.
+    /// Whether the active segment's file has at least a block of data after its last valid batch.
     is_untrimmed: bool,
     /// Whether the log has spans in retained journal files, which may need trimming to the recovered
     /// segments.

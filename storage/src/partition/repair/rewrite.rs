@@ -244,7 +244,8 @@ impl<D: Disk> LogInner<D> {
         !offsets.is_empty() && offsets.end <= self.state.borrow().log_start
     }
 
-    /// Whether `source` has any of the records that are missing within `offsets`.
+    /// Whether `source` has any of the records that are missing within `offsets`. Also true if a missing
+    /// range is below the log start, and thus needs no source.
     async fn has_source_for(&self, offsets: Range<Offset>, source: &impl RecordSource) -> bool {
         let missing: Vec<_> = self.state.borrow().damage.missing_within(offsets).collect();
         for mut range in missing {
@@ -262,7 +263,8 @@ impl<D: Disk> LogInner<D> {
         false
     }
 
-    /// Closes the segment if it is the active one. The caller holds the maintenance lock.
+    /// Recreates the segment's file if it is missing, and rolls the segment if it is active and not empty.
+    /// The caller holds the maintenance lock.
     async fn close_if_active(&self, base_offset: Offset) -> Result<(), ReadError> {
         let _write_guard = self.lock_writes().await;
         self.shared.check_writable(true)?;

@@ -30,7 +30,7 @@ pub(crate) struct BatchContent<'a> {
 pub struct AppendContext {
     /// The caller's leader epoch, which is written into the batch.
     pub leader_epoch: LeaderEpoch,
-    /// The timestamp for topics with LogAppendTime.
+    /// The append time, which becomes the batch's timestamp in topics with LogAppendTime.
     pub now_ms: WallClockMs,
     /// Sequence numbers are checked only for clients, and only coordinators end transactions. An
     /// [`Origin::Replication`] batch comes from another cluster and keeps its timestamp.
@@ -301,9 +301,9 @@ impl<D: Disk> LogInner<D> {
         let now = (now_ms, shared.now_ms.get());
         let durability = state.prepare_append(batch.record_count, min_durability, synced, now);
         let BatchContent { bytes, max_timestamp, producer, .. } = batch;
-        // Direct segment writes are always synced, regardless of the topic's durability. So are markers: if
-        // one were lost after the coordinator has completed the transaction, that transaction would stay open
-        // forever.
+        // Batches too large for a regular journal file are always synced, as a direct segment write requires.
+        // So are markers: if one were lost after the coordinator has completed the transaction, that
+        // transaction would stay open forever.
         let needs_segment = bytes.len() as u64 > shared.journal.payload_bytes_max();
         let is_marker = producer.as_ref().is_some_and(ProducerBatch::is_marker);
         let durability = if needs_segment || is_marker { Durability::Sync } else { durability };

@@ -79,7 +79,7 @@ impl<D: Disk> LogInner<D> {
     }
 
     /// Whether a segment is about as large as the log's next one will be, and large enough to be worth
-    /// recycling.
+    /// recycling. False for compacted logs, and while recycling is disabled or space is low.
     fn is_recyclable(&self, segment: &SegmentMeta) -> bool {
         let config = &self.state.borrow().config;
         let min_bytes = self.shared.config.recycle_min_bytes.max(config.segment_bytes / 2);
