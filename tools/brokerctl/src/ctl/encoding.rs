@@ -3,9 +3,8 @@
 use std::borrow::Cow;
 
 use data_encoding::{HEXLOWER, HEXLOWER_PERMISSIVE};
+use schemas::json::RawJson;
 use serde_json::{Value, json};
-
-use super::raw_json::RawJson;
 
 /// The interpretation of the bytes of a key or value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, clap::ValueEnum)]

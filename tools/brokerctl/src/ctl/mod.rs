@@ -10,7 +10,7 @@
 //! | `profile` | saved connection profiles |
 //! | `produce/` | produces input lines as records |
 //! | `consume/` | prints records, with manual assignment or as a group member |
-//! | `format`, `encoding`, `raw_json` | the specifiers of `consume --format`; text encodings of bytes; lossless JSON |
+//! | `format`, `encoding` | the specifiers of `consume --format`; text encodings of bytes |
 //! | `migrate/` | topics and groups from another cluster |
 //! | `pattern` | name patterns |
 //! | `time` | parsing and formatting of timestamps |
@@ -51,7 +51,6 @@ mod profile;
 mod progress;
 mod prompt;
 mod quorum;
-mod raw_json;
 mod rebuild;
 mod records;
 mod schema;

@@ -2,10 +2,11 @@
 
 use std::collections::BTreeMap;
 
+use schemas::json::RawJson;
+
 use super::ProduceArgs;
 use super::input::{Header, InputRecord};
 use crate::ctl::encoding::Encoding;
-use crate::ctl::raw_json::RawJson;
 
 type Object<'a> = BTreeMap<String, RawJson<'a>>;
 

@@ -1,78 +1,61 @@
-//! Lossless JSON. A `serde_json::Value` rounds long numbers, sorts keys and drops duplicate keys, so records
-//! never pass through one.
+//! A view of JSON text that keeps every token as it was written, including escapes and repeated keys.
 
 use std::fmt;
 
 use serde::de::{DeserializeOwned, IgnoredAny};
 
+use super::Scanner;
+use super::reader::Reader;
+
 /// The text of one valid JSON value, without surrounding whitespace.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct RawJson<'a>(&'a str);
+pub struct RawJson<'a>(&'a str);
 
 impl<'a> RawJson<'a> {
-    /// Checks the syntax of `bytes`.
-    pub(crate) fn parse(bytes: &'a [u8]) -> Result<RawJson<'a>, serde_json::Error> {
+    /// Checks the syntax of `bytes`. No tree is built, so neither the depth nor the size is limited.
+    pub fn parse(bytes: &'a [u8]) -> Result<RawJson<'a>, serde_json::Error> {
         serde_json::from_slice::<IgnoredAny>(bytes)?;
         let text = std::str::from_utf8(bytes).map_err(serde::de::Error::custom)?;
         Ok(RawJson(text.trim_ascii()))
     }
 
-    pub(crate) fn is_null(self) -> bool {
+    pub fn is_null(self) -> bool {
         self.0 == "null"
     }
 
     /// The digits of a number.
-    pub(crate) fn number(self) -> Option<&'a str> {
+    pub fn number(self) -> Option<&'a str> {
         self.0.starts_with(|first: char| first == '-' || first.is_ascii_digit()).then_some(self.0)
     }
 
     /// The value as a `T`, if it is one.
-    pub(crate) fn get<T: DeserializeOwned>(self) -> Option<T> {
+    pub fn get<T: DeserializeOwned>(self) -> Option<T> {
         serde_json::from_str(self.0).ok()
     }
 
     /// The elements of an array.
-    pub(crate) fn elements(self) -> Option<Vec<RawJson<'a>>> {
-        children(self.0.strip_prefix('[')?.strip_suffix(']')?)
+    pub fn elements(self) -> Option<Vec<RawJson<'a>>> {
+        let mut reader = self.0.starts_with('[').then(|| Reader::new(self.0))?;
+        reader.list("]", |reader| reader.raw_value().map(RawJson)).ok()
     }
 
     /// The members of an object in their order, including repeated names.
-    pub(crate) fn members(self) -> Option<Vec<(String, RawJson<'a>)>> {
-        let children = children(self.0.strip_prefix('{')?.strip_suffix('}')?)?;
-        children.chunks(2).map(|pair| Some((pair[0].get()?, *pair.get(1)?))).collect()
+    pub fn members(self) -> Option<Vec<(String, RawJson<'a>)>> {
+        let mut reader = self.0.starts_with('{').then(|| Reader::new(self.0))?;
+        reader.list("}", |reader| Ok((reader.key()?, RawJson(reader.raw_value()?)))).ok()
     }
 
     /// The text without whitespace between tokens.
-    pub(crate) fn compact(self) -> String {
-        let (mut is_string, mut is_escaped) = (false, false);
-        let is_kept = |char: &char| {
-            is_string ^= *char == '"' && !is_escaped;
-            is_escaped = is_string && *char == '\\' && !is_escaped;
-            is_string || !char.is_ascii_whitespace()
-        };
-        self.0.chars().filter(is_kept).collect()
+    pub fn compact(self) -> String {
+        let mut scanner = Scanner::default();
+        let kept = self.0.bytes().filter(|byte| !(scanner.is_unquoted(*byte) && byte.is_ascii_whitespace()));
+        String::from_utf8(kept.collect()).expect("only ASCII was removed")
     }
 }
 
 impl fmt::Display for RawJson<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(self.0)
-    }
-}
-
-/// The names and values between the brackets of a valid array or object.
-fn children(mut rest: &str) -> Option<Vec<RawJson<'_>>> {
-    let mut children = Vec::new();
-    loop {
-        rest = rest.trim_start_matches(|char: char| char.is_ascii_whitespace() || char == ',' || char == ':');
-        if rest.is_empty() {
-            return Some(children);
-        }
-        let mut values = serde_json::Deserializer::from_str(rest).into_iter::<IgnoredAny>();
-        values.next()?.ok()?;
-        let (child, after) = rest.split_at_checked(values.byte_offset())?;
-        children.push(RawJson(child));
-        rest = after;
     }
 }
 
@@ -97,8 +80,7 @@ mod tests {
 
     impl Generator {
         fn below(&mut self, bound: usize) -> usize {
-            self.0 = self.0.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
-            (self.0 >> 33) as usize % bound
+            protocol::splitmix::next(&mut self.0) as usize % bound
         }
 
         /// A value in compact form, and the same with whitespace.
@@ -141,6 +123,14 @@ mod tests {
                 assert_eq!(rebuilt(json), json.compact(), "seed {seed}");
             }
         }
+    }
+
+    #[test]
+    fn the_nesting_limit_of_the_tree_does_not_apply() {
+        let text = "[".repeat(1_000) + &"]".repeat(1_000);
+        assert!(crate::json::Json::parse(text.as_bytes()).is_err());
+        let elements = RawJson::parse(text.as_bytes()).expect("valid JSON").elements();
+        assert_eq!(elements, Some(vec![RawJson(&text[1..1_999])]));
     }
 
     #[test]
