@@ -10,6 +10,7 @@
 //! - [`error`]: Kafka's error codes;
 //! - [`client`]: types and helpers that clients share;
 //! - [`crypto`]: hashes and MACs;
+//! - [`cursor`]: bounds-checked reads from a slice;
 //! - [`duration`]: ISO 8601 durations in configs;
 //! - [`escape`], [`redact`]: text without control characters, and without secrets;
 //! - [`otlp`]: the metrics that clients push;
@@ -43,7 +44,7 @@ pub mod zookeeper;
 
 pub use api::ApiKey;
 pub use error::ErrorCode;
-pub use protocol_records::{compression, error, message_set, records};
+pub use protocol_records::{compression, cursor, error, message_set, records};
 pub use protocol_text::{escape, redact};
 pub use uuid_text::{parse_uuid_text, uuid_text};
 pub use wire::{DecodeError, Decoder, EncodeError, Encoder, Message, Records, Request, TaggedFields};

@@ -9,6 +9,7 @@
 //! | optional string | one byte 0 (absent) or 1, then the string |
 //! | list | u32 number of elements, then the elements |
 
+use protocol::cursor::{Buf, SliceCursor, TryGetError};
 use thiserror::Error;
 use uuid::Uuid;
 
@@ -147,23 +148,11 @@ impl<'a> Reader<'a> {
     }
 
     pub fn take(&mut self, needed: usize, field: &'static str) -> Result<&'a [u8], RecordError> {
-        match self.bytes.split_at_checked(needed) {
-            Some((head, tail)) => {
-                self.bytes = tail;
-                Ok(head)
-            }
-            None => {
-                Err(RecordError::Truncated { what: field, needed: needed as u64, left: self.bytes.len() })
-            }
-        }
-    }
-
-    fn array<const N: usize>(&mut self, field: &'static str) -> Result<[u8; N], RecordError> {
-        Ok(self.take(N, field)?.try_into().expect("take returned N bytes"))
+        self.bytes.try_get_slice(needed).map_err(truncated(field))
     }
 
     pub fn u8(&mut self, field: &'static str) -> Result<u8, RecordError> {
-        Ok(self.array::<1>(field)?[0])
+        self.bytes.try_get_u8().map_err(truncated(field))
     }
 
     pub fn bool(&mut self, field: &'static str) -> Result<bool, RecordError> {
@@ -175,27 +164,27 @@ impl<'a> Reader<'a> {
     }
 
     pub fn u16(&mut self, field: &'static str) -> Result<u16, RecordError> {
-        Ok(u16::from_be_bytes(self.array(field)?))
+        self.bytes.try_get_u16().map_err(truncated(field))
     }
 
     pub fn i16(&mut self, field: &'static str) -> Result<i16, RecordError> {
-        Ok(i16::from_be_bytes(self.array(field)?))
+        self.bytes.try_get_i16().map_err(truncated(field))
     }
 
     pub fn u32(&mut self, field: &'static str) -> Result<u32, RecordError> {
-        Ok(u32::from_be_bytes(self.array(field)?))
+        self.bytes.try_get_u32().map_err(truncated(field))
     }
 
     pub fn i32(&mut self, field: &'static str) -> Result<i32, RecordError> {
-        Ok(i32::from_be_bytes(self.array(field)?))
+        self.bytes.try_get_i32().map_err(truncated(field))
     }
 
     pub fn i64(&mut self, field: &'static str) -> Result<i64, RecordError> {
-        Ok(i64::from_be_bytes(self.array(field)?))
+        self.bytes.try_get_i64().map_err(truncated(field))
     }
 
     pub fn uuid(&mut self, field: &'static str) -> Result<Uuid, RecordError> {
-        Ok(Uuid::from_bytes(self.array(field)?))
+        self.bytes.try_get_array().map(Uuid::from_bytes).map_err(truncated(field))
     }
 
     /// Reads the length of a list whose elements each take at least `element_size` bytes.
@@ -220,4 +209,8 @@ impl<'a> Reader<'a> {
     pub fn optional_string(&mut self, field: &'static str) -> Result<Option<&'a str>, RecordError> {
         if self.bool(field)? { self.string(field).map(Some) } else { Ok(None) }
     }
+}
+
+fn truncated(what: &'static str) -> impl FnOnce(TryGetError) -> RecordError {
+    move |error| RecordError::Truncated { what, needed: error.requested as u64, left: error.available }
 }

@@ -6,6 +6,7 @@
 //! - [`error`]: Kafka's error codes, which validation returns.
 
 pub mod compression;
+pub mod cursor;
 pub mod error;
 pub mod message_set;
 pub mod records;

@@ -1,6 +1,7 @@
 //! The decoder: a cursor over a frame that validates every length.
 
 use super::{DecodeError, Few, Records, tagged::Entry};
+use crate::cursor::SliceCursor;
 use std::borrow::Cow;
 use uuid::Uuid;
 
@@ -54,16 +55,12 @@ impl<'a> Decoder<'a> {
 
     /// Takes the next `len` bytes.
     pub fn take(&mut self, len: usize) -> Result<&'a [u8], DecodeError> {
-        let (head, rest) = self.buf.split_at_checked(len).ok_or(self.truncated(len))?;
-        self.buf = rest;
-        Ok(head)
+        self.buf.try_get_slice(len).map_err(|_| self.truncated(len))
     }
 
     #[inline]
     fn chunk<const N: usize>(&mut self) -> Result<[u8; N], DecodeError> {
-        let (head, rest) = self.buf.split_first_chunk::<N>().ok_or(self.truncated(N))?;
-        self.buf = rest;
-        Ok(*head)
+        self.buf.try_get_array().map_err(|_| self.truncated(N))
     }
 
     fn truncated(&self, needed: usize) -> DecodeError {

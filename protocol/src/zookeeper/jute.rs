@@ -3,6 +3,8 @@
 
 use thiserror::Error;
 
+use crate::cursor::{Buf, SliceCursor, TryGetError};
+
 /// A malformed ZooKeeper message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
 pub enum JuteError {
@@ -39,30 +41,18 @@ impl<'a> Reader<'a> {
         self.bytes.len()
     }
 
-    fn take(&mut self, needed: usize) -> Result<&'a [u8], JuteError> {
-        let remaining = self.bytes.len();
-        let (head, tail) =
-            self.bytes.split_at_checked(needed).ok_or(JuteError::Truncated { needed, remaining })?;
-        self.bytes = tail;
-        Ok(head)
-    }
-
-    fn array<const N: usize>(&mut self) -> Result<[u8; N], JuteError> {
-        Ok(self.take(N)?.try_into().expect("take returned N bytes"))
-    }
-
     pub fn bool(&mut self) -> Result<bool, JuteError> {
-        Ok(self.array::<1>()?[0] != 0)
+        Ok(self.bytes.try_get_u8().map_err(truncated)? != 0)
     }
 
     /// An `int`.
     pub fn i32(&mut self) -> Result<i32, JuteError> {
-        Ok(i32::from_be_bytes(self.array()?))
+        self.bytes.try_get_i32().map_err(truncated)
     }
 
     /// A `long`.
     pub fn i64(&mut self) -> Result<i64, JuteError> {
-        Ok(i64::from_be_bytes(self.array()?))
+        self.bytes.try_get_i64().map_err(truncated)
     }
 
     /// Reads a length prefix; `None` for -1.
@@ -75,7 +65,7 @@ impl<'a> Reader<'a> {
 
     /// Reads a nullable `buffer`.
     pub fn buffer(&mut self) -> Result<Option<&'a [u8]>, JuteError> {
-        self.length()?.map(|length| self.take(length)).transpose()
+        self.length()?.map(|length| self.bytes.try_get_slice(length).map_err(truncated)).transpose()
     }
 
     /// Reads a `ustring`. Null is read as empty, because no field distinguishes the two.
@@ -97,6 +87,10 @@ impl<'a> Reader<'a> {
         }
         (0..length).map(|_| element(self)).collect()
     }
+}
+
+fn truncated(error: TryGetError) -> JuteError {
+    JuteError::Truncated { needed: error.requested, remaining: error.available }
 }
 
 /// Appends fields to a buffer.

@@ -17,8 +17,9 @@
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::{Buf, BufMut, Bytes, BytesMut};
 use coord::security::{Principal, Requester};
+use protocol::cursor::SliceCursor;
 use storage::clock::MonotonicMs;
 
 /// A client's principal, address and listener.
@@ -100,10 +101,8 @@ impl Session {
         let end = rest.len().checked_sub(u32::from_be_bytes(*length) as usize)?;
         let mut fields = &rest[end..];
         let mut next = || {
-            let (length, rest) = fields.split_first_chunk::<2>()?;
-            let (text, rest) = rest.split_at_checked(usize::from(u16::from_be_bytes(*length)))?;
-            fields = rest;
-            std::str::from_utf8(text).ok()
+            let length = fields.try_get_u16().ok()?;
+            std::str::from_utf8(fields.try_get_slice(length.into()).ok()?).ok()
         };
         let (principal, client_address) = (Principal::parse(next()?)?, next()?.parse().ok()?);
         let listener = next()?;

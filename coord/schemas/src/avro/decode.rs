@@ -3,6 +3,8 @@
 //! The result is Avro's JSON encoding, except that optional values are not wrapped in their type's name and
 //! decimals are numbers.
 
+use protocol::cursor::SliceCursor;
+
 use super::model::{Avro, Kind, Type, TypeId};
 use crate::error::{SchemaError, invalid};
 use crate::json::quoted;
@@ -46,11 +48,11 @@ pub(crate) fn read_long(input: &mut &[u8]) -> Result<i64, SchemaError> {
 
 impl<'a> Decoder<'a> {
     fn take(&mut self, length: usize) -> Result<&'a [u8], SchemaError> {
-        self.input.split_off(..length).ok_or_else(truncated)
+        self.input.try_get_slice(length).map_err(|_| truncated())
     }
 
     fn array<const N: usize>(&mut self) -> Result<[u8; N], SchemaError> {
-        self.take(N)?.try_into().map_err(|_| truncated())
+        self.input.try_get_array().map_err(|_| truncated())
     }
 
     fn bytes(&mut self) -> Result<&'a [u8], SchemaError> {

@@ -16,6 +16,7 @@ use lz4_flex::frame::{BlockMode, BlockSize, FrameEncoder, FrameInfo};
 use twox_hash::XxHash32;
 
 use super::{Compression, CompressionError};
+use crate::cursor::SliceCursor;
 
 const MAGIC: u32 = 0x184D_2204;
 const VERSION_MASK: u8 = 0b1100_0000;
@@ -87,7 +88,7 @@ impl<'a> Reader<'a> {
             return Err(corrupt("not an LZ4 frame"));
         }
         let descriptor = self.rest;
-        let [flags, block_descriptor] = *self.take::<2>()?;
+        let [flags, block_descriptor] = self.take::<2>()?;
         if flags & VERSION_MASK != VERSION_1 || flags & RESERVED_OR_DICTIONARY != 0 {
             return Err(corrupt(format_args!("unsupported frame flags {flags:#04x}")));
         }
@@ -106,7 +107,7 @@ impl<'a> Reader<'a> {
             self.take::<8>()?;
         }
         let hashed = &descriptor[..descriptor.len() - self.rest.len()];
-        let [checksum] = *self.take::<1>()?;
+        let [checksum] = self.take::<1>()?;
         if checksum != (xxhash32(hashed) >> 8) as u8 {
             return Err(corrupt("frame header checksum mismatch"));
         }
@@ -123,8 +124,7 @@ impl<'a> Reader<'a> {
         if length > self.max_block_bytes {
             return Err(corrupt("block exceeds the frame's maximum block size"));
         }
-        let (bytes, rest) = self.rest.split_at_checked(length).ok_or_else(|| corrupt("truncated block"))?;
-        self.rest = rest;
+        let bytes = self.rest.try_get_slice(length).map_err(|_| corrupt("truncated block"))?;
         if self.flags & BLOCK_CHECKSUM != 0 && self.take_u32()? != xxhash32(bytes) {
             return Err(corrupt("block checksum mismatch"));
         }
@@ -159,14 +159,12 @@ impl<'a> Reader<'a> {
         Ok(())
     }
 
-    fn take<const N: usize>(&mut self) -> Result<&'a [u8; N], CompressionError> {
-        let (bytes, rest) = self.rest.split_first_chunk::<N>().ok_or_else(|| corrupt("truncated frame"))?;
-        self.rest = rest;
-        Ok(bytes)
+    fn take<const N: usize>(&mut self) -> Result<[u8; N], CompressionError> {
+        self.rest.try_get_array().map_err(|_| corrupt("truncated frame"))
     }
 
     fn take_u32(&mut self) -> Result<u32, CompressionError> {
-        self.take::<4>().map(|bytes| u32::from_le_bytes(*bytes))
+        self.take::<4>().map(u32::from_le_bytes)
     }
 }
 

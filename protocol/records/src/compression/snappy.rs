@@ -11,6 +11,7 @@
 use std::io::{self, Write};
 
 use super::{Compression, CompressionError};
+use crate::cursor::{Buf, SliceCursor};
 
 const MAGIC: [u8; 8] = *b"\x82SNAPPY\0";
 const HEADER_BYTES: usize = 16;
@@ -53,15 +54,11 @@ impl<'a> Reader<'a> {
             self.rest = self.rest.get(HEADER_BYTES..).ok_or_else(|| corrupt("truncated header"))?;
             return Ok(None);
         }
-        let (length, rest) =
-            self.rest.split_first_chunk::<4>().ok_or_else(|| corrupt("truncated chunk length"))?;
-        let length = u32::from_be_bytes(*length) as usize;
+        let length = self.rest.try_get_u32().map_err(|_| corrupt("truncated chunk length"))? as usize;
         if length == 0 {
             return Err(corrupt("empty chunk"));
         }
-        let (chunk, rest) = rest.split_at_checked(length).ok_or_else(|| corrupt("truncated chunk"))?;
-        self.rest = rest;
-        Ok(Some(chunk))
+        self.rest.try_get_slice(length).map(Some).map_err(|_| corrupt("truncated chunk"))
     }
 
     fn decode(&mut self, chunk: &[u8]) -> Result<(), CompressionError> {

@@ -3,6 +3,7 @@
 use flate2::Crc;
 
 use crate::compression::Compression;
+use crate::cursor::{Buf, SliceCursor};
 use crate::records::{BatchError, RecordFault, TimestampType};
 
 /// The size of the offset and size fields that precede a message.
@@ -134,31 +135,34 @@ impl<'a> Messages<'a> {
         let truncated = |needed| BatchError::Truncated { needed, available };
         let magic = *self.rest.get(MAGIC_OFFSET).ok_or(truncated(ENTRY_BYTES + Magic::V0.overhead()))?;
         let magic = Magic::detect(self.rest).ok_or(BatchError::UnknownMagic(magic as i8))?;
-        let mut entry = FieldReader(self.rest);
+        let mut entry = self.rest;
         let fault = |fault| BatchError::MalformedRecord { index: self.index, fault };
-        let (Some(offset), Some(size)) = (entry.i64(), entry.i32()) else {
+        let (Ok(offset), Ok(size)) = (entry.try_get_i64(), entry.try_get_i32()) else {
             return Err(truncated(ENTRY_BYTES));
         };
-        let size = usize::try_from(size).ok().filter(|size| *size >= magic.overhead());
-        let size = size.ok_or(BatchError::InvalidLength(i32::from_be_bytes(
-            self.rest[8..12].try_into().expect("four bytes"),
-        )))?;
-        let message = entry.take(size).ok_or(truncated(ENTRY_BYTES + size))?;
-        let (stored, computed) =
-            (FieldReader(message).i32().unwrap_or_default() as u32, crc32(&message[4..]));
+        let size = usize::try_from(size)
+            .ok()
+            .filter(|size| *size >= magic.overhead())
+            .ok_or(BatchError::InvalidLength(size))?;
+        let message = entry.try_get_slice(size).map_err(|_| truncated(ENTRY_BYTES + size))?;
+        let (mut crc, checked) = message.split_at(4);
+        let (stored, computed) = (crc.get_u32(), crc32(checked));
         if stored != computed {
             return Err(BatchError::CrcMismatch { stored, computed });
         }
         let attributes = message[5];
         let codec = attributes & CODEC_MASK;
         let compression = Compression::from_id(codec).filter(|_| codec < FIRST_UNKNOWN_CODEC);
-        let mut fields = FieldReader(&message[6..]);
+        let mut fields = &message[6..];
         let (timestamp_type, timestamp) = match magic {
             Magic::V0 => (TimestampType::CreateTime, -1),
-            Magic::V1 if attributes & LOG_APPEND_TIME != 0 => {
-                (TimestampType::LogAppendTime, fields.i64().ok_or(fault(RecordFault::Truncated))?)
+            Magic::V1 if attributes & LOG_APPEND_TIME != 0 => (
+                TimestampType::LogAppendTime,
+                fields.try_get_i64().map_err(|_| fault(RecordFault::Truncated))?,
+            ),
+            Magic::V1 => {
+                (TimestampType::CreateTime, fields.try_get_i64().map_err(|_| fault(RecordFault::Truncated))?)
             }
-            Magic::V1 => (TimestampType::CreateTime, fields.i64().ok_or(fault(RecordFault::Truncated))?),
         };
         let read = Message {
             offset,
@@ -166,13 +170,13 @@ impl<'a> Messages<'a> {
             compression: compression.ok_or(BatchError::UnsupportedCompression(codec))?,
             timestamp_type,
             timestamp,
-            key: fields.nullable().map_err(fault)?,
-            value: fields.nullable().map_err(fault)?,
+            key: nullable(&mut fields).map_err(fault)?,
+            value: nullable(&mut fields).map_err(fault)?,
         };
-        if !fields.0.is_empty() {
+        if !fields.is_empty() {
             return Err(fault(RecordFault::Size));
         }
-        self.rest = entry.0;
+        self.rest = entry;
         self.index = self.index.saturating_add(1);
         Ok(read)
     }
@@ -193,31 +197,13 @@ impl<'a> Iterator for Messages<'a> {
     }
 }
 
-/// A cursor that reads big-endian fields from a slice.
-struct FieldReader<'a>(&'a [u8]);
-
-impl<'a> FieldReader<'a> {
-    fn take(&mut self, len: usize) -> Option<&'a [u8]> {
-        let (taken, rest) = self.0.split_at_checked(len)?;
-        self.0 = rest;
-        Some(taken)
-    }
-
-    fn i32(&mut self) -> Option<i32> {
-        self.take(4).map(|bytes| i32::from_be_bytes(bytes.try_into().expect("four bytes")))
-    }
-
-    fn i64(&mut self) -> Option<i64> {
-        self.take(8).map(|bytes| i64::from_be_bytes(bytes.try_into().expect("eight bytes")))
-    }
-
-    fn nullable(&mut self) -> Result<Option<&'a [u8]>, RecordFault> {
-        match self.i32().ok_or(RecordFault::Truncated)? {
-            -1 => Ok(None),
-            length => {
-                let length = usize::try_from(length).map_err(|_| RecordFault::NegativeLength)?;
-                self.take(length).map(Some).ok_or(RecordFault::Truncated)
-            }
+/// Reads bytes with an i32 length, which is -1 for null.
+fn nullable<'a>(fields: &mut &'a [u8]) -> Result<Option<&'a [u8]>, RecordFault> {
+    match fields.try_get_i32().map_err(|_| RecordFault::Truncated)? {
+        -1 => Ok(None),
+        length => {
+            let length = usize::try_from(length).map_err(|_| RecordFault::NegativeLength)?;
+            fields.try_get_slice(length).map(Some).map_err(|_| RecordFault::Truncated)
         }
     }
 }

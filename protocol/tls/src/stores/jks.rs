@@ -8,6 +8,7 @@
 //! ```
 
 use protocol::crypto::{constant_time_eq, sha1};
+use protocol::cursor::{Buf, SliceCursor};
 use rustls::pki_types::PrivateKeyDer;
 use x509_parser::asn1_rs::FromDer;
 
@@ -86,12 +87,12 @@ impl<'a> Reader<'a> {
     }
 
     fn number(&mut self, width: usize) -> Option<usize> {
-        Some(self.0.split_off(..width)?.iter().fold(0, |value, byte| value << 8 | usize::from(*byte)))
+        Some(self.0.try_get_uint(width).ok()? as usize)
     }
 
     fn field(&mut self, length_width: usize) -> Option<&'a [u8]> {
         let length = self.number(length_width)?;
-        self.0.split_off(..length)
+        self.0.try_get_slice(length).ok()
     }
 }
 
