@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
 use std::path::{Path, PathBuf};
 
+use protocol::table::{self, Column};
 use serde::{Deserialize, Serialize};
 
 use crate::error::BenchError;
@@ -171,17 +172,13 @@ impl Comparison {
 
     fn render(&self) -> String {
         let mut out = format!("A  {}\nB  {}\n\n", self.a, self.b);
-        let _ = writeln!(out, "  {:<32} {:>12} {:>12} {:>8}", "", "A", "B", "B / A");
+        let value = Column::right(1, 12);
+        let columns = [Column::left(2, 32), value, value, Column::right(1, 8), Column::left(2, 0)];
+        out += &table::row(&columns, &["", "A", "B", "B / A"]);
         for metric in &self.figures {
-            let _ = writeln!(
-                out,
-                "  {:<32} {:>12} {:>12} {:>8}  {}",
-                metric.label,
-                metric.unit.format(metric.a),
-                metric.unit.format(metric.b),
-                metric.ratio.map_or("-".to_owned(), |ratio| format!("{ratio:.2}")),
-                metric.verdict()
-            );
+            let [a, b] = [metric.a, metric.b].map(|value| metric.unit.format(value));
+            let ratio = metric.ratio.map_or("-".to_owned(), |ratio| format!("{ratio:.2}"));
+            out += &table::row(&columns, &[&metric.label, &a, &b, &ratio, metric.verdict()]);
         }
         for Difference { setting, a, b } in &self.differences {
             let value = |value: &Option<String>| value.clone().unwrap_or_else(|| "unset".to_owned());

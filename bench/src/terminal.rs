@@ -5,7 +5,7 @@ use std::fmt::Display;
 use std::io::{self, ErrorKind, Write};
 
 use protocol::escape::printable_lines;
-use protocol::redact;
+use protocol::{redact, status};
 
 use crate::error::BenchError;
 
@@ -22,8 +22,7 @@ pub(crate) fn print_to(out: &mut impl Write, text: &str) -> Result<(), BenchErro
     }
 }
 
-/// Prints a line to standard error, with secrets redacted. Write errors are ignored, because they do not
-/// affect the run.
+/// Prints a line to standard error, with secrets redacted.
 pub(crate) fn print_status(line: impl Display) {
-    let _ = io::stderr().write_all(printable_lines(&redact::message(&format!("{line}\n"))).as_bytes());
+    status::print(&redact::message(&format!("{line}\n")));
 }

@@ -20,6 +20,7 @@
 //! - [`records`]: parsing, validating and building record batches; [`compression`]: their codecs;
 //! - [`sasl`]: SASL authentication mechanisms;
 //! - [`splitmix`]: reproducible pseudorandom numbers;
+//! - [`status`], [`table`]: the progress lines and tables of the command-line tools;
 //! - [`uuid_text`](mod@uuid_text): Kafka's text form of UUIDs;
 //! - [`zookeeper`]: ZooKeeper's protocol, for its clients.
 
@@ -45,6 +46,6 @@ pub mod zookeeper;
 pub use api::ApiKey;
 pub use error::ErrorCode;
 pub use protocol_records::{compression, cursor, error, message_set, records};
-pub use protocol_text::{escape, redact};
+pub use protocol_text::{escape, redact, status, table};
 pub use uuid_text::{parse_uuid_text, uuid_text};
 pub use wire::{DecodeError, Decoder, EncodeError, Encoder, Message, Records, Request, TaggedFields};

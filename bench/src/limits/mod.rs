@@ -13,11 +13,11 @@ mod segments;
 mod tcp;
 mod tls;
 
-use std::fmt::Write;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use protocol::table::{self, Column};
 use serde::{Deserialize, Serialize};
 
 use crate::error::BenchError;
@@ -192,9 +192,8 @@ impl Limits {
     /// The limits as a table.
     pub(crate) fn render(&self) -> String {
         let mut out = String::new();
-        let mut row = |name: &str, value: String| {
-            let _ = writeln!(out, "  {name:<38} {value}");
-        };
+        let columns = [Column::left(2, 38), Column::left(1, 0)];
+        let mut row = |name: &str, value: String| out.push_str(&table::row(&columns, &[name, &value]));
         row("loopback TCP, one stream", units::bytes_per_second(self.tcp_bytes_per_second));
         row(
             "loopback TCP, 100 B round trip",

@@ -1,6 +1,6 @@
 //! The summary table that is printed at the end of a run.
 
-use std::fmt::Write;
+use protocol::table::{self, Column};
 
 use super::{LimitUnit, Report, TransactionReport};
 use crate::cpu::CpuCost;
@@ -18,9 +18,8 @@ pub(crate) fn render(report: &Report) -> String {
 }
 
 fn rows(report: &Report, out: &mut String) {
-    let mut row = |name: &str, value: String| {
-        let _ = writeln!(out, "  {name:<22} {value}");
-    };
+    let columns = [Column::left(2, 22), Column::left(1, 0)];
+    let mut row = |name: &str, value: String| out.push_str(&table::row(&columns, &[name, &value]));
     let target = match report.target_rate {
         Some(rate) => {
             format!(", target {} ({})", units::count(rate), units::percent(report.records_per_second / rate))

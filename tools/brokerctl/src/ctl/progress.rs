@@ -1,38 +1,15 @@
 //! The progress line of long-running commands.
 
-use std::io::{IsTerminal, Write};
+use std::io::IsTerminal;
 use std::time::{Duration, Instant};
+
+use protocol::status::StatusLine;
 
 use super::table::bytes_text;
 
 const REDRAW_INTERVAL: Duration = Duration::from_millis(200);
 /// Operations that finish within this time show no progress line.
 const INITIAL_DELAY: Duration = Duration::from_millis(500);
-
-/// A terminal line on standard error that is redrawn in place, and erased on drop. Write errors are ignored.
-#[derive(Debug, Default)]
-pub(crate) struct StatusLine {
-    is_drawn: bool,
-}
-
-impl StatusLine {
-    pub(crate) fn draw(&mut self, text: &str) {
-        let _ = write!(std::io::stderr(), "\r\x1b[K{text}");
-        self.is_drawn = !text.is_empty();
-    }
-
-    pub(crate) fn clear(&mut self) {
-        if self.is_drawn {
-            self.draw("");
-        }
-    }
-}
-
-impl Drop for StatusLine {
-    fn drop(&mut self) {
-        self.clear();
-    }
-}
 
 /// A progress line on standard error, drawn only if that is a terminal.
 #[derive(Debug)]

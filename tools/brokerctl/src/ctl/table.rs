@@ -5,6 +5,7 @@ use std::borrow::Cow;
 use std::io::{self, Write};
 
 use protocol::escape::{TRUSTED_ESCAPE, printable};
+use protocol::table::{Column, painted_row};
 
 use super::terminal::{Style, style};
 
@@ -45,29 +46,25 @@ fn write_styled_table(
         .map(|column| !rows.is_empty() && rows.iter().all(|row| is_number(&row[column])))
         .collect();
     let widths = fit_widths((0..columns).map(width).collect(), &right_aligned, style.columns);
+    let layout: Vec<Column> = (0..columns)
+        .map(|column| Column {
+            gap: if column > 0 { COLUMN_GAP } else { 0 },
+            width: widths[column],
+            is_right_aligned: right_aligned[column],
+        })
+        .collect();
     let mut line = |cells: &[&str], paint: &dyn Fn(usize, &str) -> String| -> io::Result<()> {
         let fragments: Vec<Vec<String>> =
             cells.iter().zip(&widths).map(|(cell, width)| wrap_cell(cell, *width)).collect();
         for line_index in 0..fragments.iter().map(Vec::len).max().unwrap_or(0) {
-            let mut text = String::new();
+            let parts: Vec<&str> =
+                fragments.iter().map(|cell| cell.get(line_index).map_or("", String::as_str)).collect();
             // Avoid trailing whitespace.
-            let last = fragments.iter().rposition(|fragments| {
-                fragments.get(line_index).is_some_and(|fragment| !fragment.is_empty())
-            });
-            for (column, fragments) in fragments.iter().enumerate().take(last.map_or(0, |last| last + 1)) {
-                let fragment = fragments.get(line_index).map_or("", String::as_str);
-                let space = if column > 0 { COLUMN_GAP } else { 0 };
-                let padding = widths[column].saturating_sub(fragment.chars().count());
-                let (before, after) = if right_aligned[column] { (padding, 0) } else { (0, padding) };
-                text.push_str(&" ".repeat(space + before));
-                text.push_str(&paint(column, fragment));
-                if Some(column) != last {
-                    text.push_str(&" ".repeat(after));
-                }
-            }
+            let end = parts.iter().rposition(|part| !part.is_empty()).map_or(0, |last| last + 1);
+            let text = painted_row(&layout, &parts[..end], paint);
             // The cells are escaped, so each ESC begins one of our colors.
             let bytes = text.bytes().map(|byte| if byte == 0x1b { TRUSTED_ESCAPE } else { byte });
-            out.write_all(&bytes.chain([b'\n']).collect::<Vec<u8>>())?;
+            out.write_all(&bytes.collect::<Vec<u8>>())?;
         }
         Ok(())
     };

@@ -7,6 +7,7 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use protocol::client::text::printable;
+use protocol::status::{self, StatusLine};
 use serde_json::{Value, json};
 
 use super::configs::ConfigToCopy;
@@ -18,7 +19,6 @@ use super::tracker::{Coverage, PartitionProgress, ProgressTracker, StopReason};
 use super::{PrepareArgs, RunArgs, access, fail_on_problems, skipped};
 use crate::client::TopicPartition;
 use crate::ctl::CtlError;
-use crate::ctl::progress::StatusLine;
 use crate::ctl::schema;
 use crate::ctl::table::{bytes_text, cell, count_text, write_table};
 
@@ -72,10 +72,9 @@ impl<'o> Reporter<'o> {
     /// Redraws the progress line on a terminal, and otherwise prints it periodically.
     pub(crate) fn progress(&mut self, line: &str) {
         if stderr().is_terminal() {
-            self.status.draw(&printable(line));
+            self.status.draw(line);
         } else if self.logged_at.elapsed() >= PROGRESS_LOG_INTERVAL {
-            // Progress output is best effort.
-            let _ = writeln!(stderr(), "{}", printable(line));
+            status::print(&format!("{}\n", printable(line)));
             self.logged_at = Instant::now();
         }
     }
