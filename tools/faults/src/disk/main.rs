@@ -84,7 +84,7 @@ fn execute(line: &str, disk: &SharedDisk, capacity: u64) -> Result<String, Strin
         ["forget", seed] => {
             let mut state: u64 =
                 seed.parse().map_err(|_| format!("seed must be an integer, got {seed:?}"))?;
-            lose_unsynced(disk, || random_bit(&mut state))
+            lose_unsynced(disk, || protocol_splitmix::next(&mut state) & 1 == 1)
         }
         ["room", "all"] => {
             disk.lock().set_capacity(capacity);
@@ -104,13 +104,4 @@ fn execute(line: &str, disk: &SharedDisk, capacity: u64) -> Result<String, Strin
 fn lose_unsynced(disk: &SharedDisk, survives: impl FnMut() -> bool) -> Result<String, String> {
     let (bytes, names) = disk.lock_unused(CLOSE_TIMEOUT)?.lose_unsynced(survives);
     Ok(format!("{bytes} bytes and {names} directory changes were unsynced"))
-}
-
-/// Returns one bit from SplitMix64.
-fn random_bit(state: &mut u64) -> bool {
-    *state = state.wrapping_add(0x9e37_79b9_7f4a_7c15);
-    let mut mixed = *state;
-    mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-    mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-    (mixed ^ (mixed >> 31)) & 1 == 1
 }

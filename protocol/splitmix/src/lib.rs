@@ -1,4 +1,5 @@
 //! SplitMix64, a small pseudorandom generator for reproducible sequences. It is not cryptographically secure.
+//! It is a separate crate so that the fault injectors need not depend on `protocol`, which re-exports it.
 //!
 //! The output must not change: shard placement, the quorum's checksums and the simulator's seeds depend on it.
 
