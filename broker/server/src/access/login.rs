@@ -74,7 +74,8 @@ fn hash_user(user: &str, password: &str, mechanism: ScramMechanism) -> UserLine 
     }
 }
 
-/// The limit on a principal's name and aliases together, so that they fit into one string of the protocol.
+/// The limit on a principal's name and aliases together, so that they fit into a Kafka protocol string, whose
+/// length is an int16.
 const NAMES_BYTES_MAX: usize = 32_000;
 
 pub(super) fn is_too_long(principal: &Principal) -> bool {
@@ -210,7 +211,8 @@ pub fn begin(shard: &Shard, connection: &Connection, mechanism: &str, is_raw: bo
     Ok(())
 }
 
-/// Whether a connection has logged in as a SCRAM user who no longer exists.
+/// Whether a connection has logged in as a SCRAM user who no longer exists. The result does not apply to a
+/// delegation-token session: it uses SCRAM too, but the token's owner need not have a SCRAM credential.
 pub(crate) fn is_user_deleted(shard: &Shard, connection: &Connection) -> bool {
     let login = connection.auth_state.borrow();
     let (Some(session), Some(mechanism)) = (&login.session, login.mechanism) else { return false };
@@ -230,7 +232,7 @@ pub fn awaits_raw_message(connection: &Connection) -> bool {
 ///
 /// # Errors
 /// Authentication failed: the caller must send [`AUTH_FAILED_MESSAGE`] and disconnect.
-/// `connection.failed.authentication.delay.ms` has already been applied.
+/// `connection.failed.authentication.delay.ms` has already been applied, unless no exchange was in progress.
 pub async fn step(
     shard: &Rc<Shard>,
     connection: &Rc<Connection>,
