@@ -146,31 +146,15 @@ fn tables() -> [String; 3] {
         };
         format!("| {}{condition} | {} |\n", code(rule.names), rule.reason)
     });
-    [INAPPLICABLE.iter().map(row).collect(), variables.collect(), rejected.collect()]
+    let table = |heading: &str, rows: String| format!("| {heading} | reason |\n|---|---|\n{rows}");
+    [
+        table("ignored setting", INAPPLICABLE.iter().map(row).collect()),
+        table("variable", variables.collect()),
+        table("rejected setting", rejected.collect()),
+    ]
 }
 
 #[test]
 fn the_tables_of_the_from_kafka_page_match_the_code() {
-    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/from-kafka.md");
-    let mut page = std::fs::read_to_string(path).expect("docs/from-kafka.md exists");
-    if std::env::var_os("UPDATE_DOCS").is_some() {
-        for (heading, table) in
-            ["| ignored setting | reason |", "| variable | reason |", "| rejected setting | reason |"]
-                .iter()
-                .zip(tables())
-        {
-            let start =
-                page.find(heading).expect("the table is there") + heading.len() + "\n|---|---|\n".len();
-            let rows = page[start..].split_inclusive('\n').take_while(|line| line.starts_with('|'));
-            let end = start + rows.map(str::len).sum::<usize>();
-            page.replace_range(start..end, &table);
-        }
-        std::fs::write(path, &page).expect("docs is writable");
-    }
-    for table in tables() {
-        assert!(
-            page.contains(&table),
-            "docs/from-kafka.md is out of date: UPDATE_DOCS=1 cargo test -p broker --test integration from_kafka"
-        );
-    }
+    generated_docs::assert_tables("from-kafka.md", &tables());
 }

@@ -50,9 +50,5 @@ fn the_request_reference_is_current() {
         let (name, key) = (api.key.name(), api.key as i16);
         page += &format!("| {name} | {key} | {versions} | {} |\n", permissions_text(api));
     }
-    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/reference/requests.md");
-    if std::env::var_os("UPDATE_DOCS").is_some() {
-        std::fs::write(path, &page).expect("docs is writable");
-    }
-    assert_eq!(std::fs::read_to_string(path).expect("the reference exists"), page, "run with UPDATE_DOCS=1");
+    generated_docs::assert_page("reference/requests.md", &page);
 }

@@ -77,14 +77,5 @@ fn push_item(text: &mut String, item: &str) {
 
 #[test]
 fn the_topic_config_documentation_matches_the_table() {
-    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/topic-configs.md");
-    let expected = document();
-    if std::env::var_os("UPDATE_DOCS").is_some() {
-        std::fs::write(path, &expected).expect("docs is writable");
-    }
-    let actual = std::fs::read_to_string(path).expect("docs/topic-configs.md exists");
-    assert!(
-        actual == expected,
-        "docs/topic-configs.md is out of date: UPDATE_DOCS=1 cargo test --test coord topic_config_docs"
-    );
+    generated_docs::assert_page("topic-configs.md", &document());
 }

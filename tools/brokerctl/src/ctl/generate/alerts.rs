@@ -390,25 +390,7 @@ mod tests {
 
     #[test]
     fn the_manual_lists_the_generated_alerts() {
-        let path = "../../docs/monitor.md";
-        let mut page = std::fs::read_to_string(path).expect("docs/monitor.md exists");
-        let tables = [table(BROKER_ALERTS), table(CLUSTER_ALERTS)];
-        if std::env::var_os("UPDATE_DOCS").is_some() {
-            let mut from = 0;
-            for table in &tables {
-                let start = from + page[from..].find("| alert | condition |").expect("there are two tables");
-                let end = page[start..].find("\n\n").map_or(page.len(), |end| start + end + 1);
-                page.replace_range(start..end, table);
-                from = start + table.len();
-            }
-            std::fs::write(path, &page).expect("docs is writable");
-        }
-        for table in tables {
-            assert!(
-                page.contains(&table),
-                "docs/monitor.md is out of date: UPDATE_DOCS=1 cargo test --lib generate"
-            );
-        }
+        generated_docs::assert_tables("monitor.md", &[table(BROKER_ALERTS), table(CLUSTER_ALERTS)]);
     }
 
     #[test]
