@@ -20,8 +20,7 @@ macro_rules! invariant {
     }};
     ($condition:expr, $message:literal) => {
         if cfg!(debug_assertions) {
-            $crate::invariants::record(file!(), line!());
-            assert!($condition, $message);
+            $crate::invariants::invariant!(always, $condition, $message);
         }
     };
 }
