@@ -6,8 +6,6 @@ use clap::Parser;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use protocol::redact;
 
-use crate::settings::secrets::redact_unknown_name;
-
 /// A Kafka-compatible broker. By default, it listens on 127.0.0.1:9092 and stores its data in ./data.
 ///
 /// Every setting can also be given in a TOML file (see --print-config) or an environment variable, such as
@@ -89,7 +87,7 @@ impl Flags {
                 _ => ContextKind::InvalidValue,
             };
             if let Some(ContextValue::String(value)) = error.get(quoted) {
-                text = text.replace(&format!("'{value}'"), &format!("'{}'", redact_unknown_name(value)));
+                text = text.replace(&format!("'{value}'"), &format!("'{}'", redact::unknown_name(value)));
             }
             let message = redact::usage_error(&text, &mut std::env::args_os()).unwrap_or(text);
             if !error.use_stderr() || message == error.to_string() {

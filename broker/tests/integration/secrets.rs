@@ -78,6 +78,11 @@ fn a_misplaced_secret_is_never_printed_and_the_cause_is_named() {
         ("server.properties", "ssl.keystore.passwordhunter2".to_owned(), "ssl.keystore.password[hidden]"),
         ("--set", "ann:hunter2-password1@host".to_owned(), "'[hidden]@host'"),
         ("--ssl-key-password:hunter2", String::new(), "'--ssl-key-password[hidden]'"),
+        ("--set", "ssl.key.pasword hunter2".to_owned(), "'ssl.key.pasword[hidden]'"),
+        ("--set", "ssl.key.pasword:hunter2==".to_owned(), "unknown setting ssl.key.pasword[hidden]"),
+        ("--set", "listener.name.plaintext.ssl.key.pasword:hunter2=".to_owned(), "pasword[hidden]"),
+        ("--set=ssl.key.pasword=", SECRET.to_owned(), "unexpected argument '[hidden]'"),
+        ("server.properties", "ssl.key.paswordhunter2".to_owned(), "ssl.key.pasword[hidden]"),
         ("--set", PEM.to_owned(), "[hidden]"),
         ("--set", key.trim_end_matches('=').to_owned(), "expected NAME=VALUE"),
     ] {

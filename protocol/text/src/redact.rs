@@ -7,6 +7,7 @@
 //! | [`message`] | PEM private keys, and the credentials in URLs |
 //! | [`value`] | options such as `password="…"` |
 //! | [`rejected`] | `USER:PASSWORD@`, and what looks like a random key or a token |
+//! | [`unknown_name`] | a value that follows the name without `=` |
 //! | [`path`] | the name of a missing file, unless it looks like a path |
 
 use std::io::ErrorKind;
@@ -21,14 +22,17 @@ const SECRET_PARAMETERS: [&str; 8] = ["auth", "code", "credential", "key", "pass
 /// Parts of the names of options that hold credentials in JAAS configuration, environment files and Azure's
 /// connection strings.
 const SECRET_OPTIONS: [&str; 4] = ["password", "secret", "accountkey", "user_"];
+/// The endings of the normalized names of secret settings.
+const SECRET_ENDINGS: [&str; 6] =
+    ["_password", "_passwords", "ssl_keystore_key", "sasl_jaas_config", "bootstrap_users", "super_digest"];
+/// The edit distance up to which a name counts as a misspelling.
+const TYPOS_MAX: usize = 2;
 /// Longer than a cluster id or a topic id.
 const KEY_CHARACTERS_MIN: usize = 24;
 
 /// Whether the value of the setting with this normalised name, of any listener, is secret.
 pub fn is_secret(name: &str) -> bool {
-    ["_password", "_passwords", "ssl_keystore_key", "sasl_jaas_config", "bootstrap_users", "super_digest"]
-        .iter()
-        .any(|end| name.ends_with(end))
+    SECRET_ENDINGS.iter().any(|end| name.ends_with(end))
 }
 
 /// Redacts an error message or a log line.
@@ -64,6 +68,17 @@ pub fn rejected(text: &str) -> String {
     }
 }
 
+/// Redacts the name of an unknown setting, which includes the value if the `=` is missing.
+pub fn unknown_name(text: &str) -> String {
+    let text = rejected(text);
+    let name = leading_name(&text);
+    let has_separator = name.starts_with(char::is_alphabetic)
+        && name.contains('_')
+        && text[name.len()..].starts_with([':', ' ', '\t']);
+    let end = (0..name.len()).find(|end| is_secret(&name[..*end])).or_else(|| secret_name_end(&text));
+    hide_from(&text, end.or(has_separator.then_some(name.len())))
+}
+
 /// Redacts the path of a file with secrets, because users sometimes pass the secret itself instead.
 pub fn path(path: &Path) -> String {
     let text = path.to_string_lossy();
@@ -90,11 +105,17 @@ pub fn usage_error(text: &str, arguments: &mut dyn Iterator<Item = std::ffi::OsS
         if follows_secret_name && !argument.starts_with("--") {
             redacted = redacted.replace(&format!("'{argument}'"), &format!("'{HIDDEN}'"));
         } else {
-            let name = argument.trim_start_matches("--set=").split('=').next().unwrap_or_default();
-            follows_secret_name = is_secret(&name.to_ascii_lowercase().replace(['.', '-'], "_"));
+            follows_secret_name = secret_name_end(argument.trim_start_matches("--set=")).is_some();
         }
         let option = argument.strip_prefix("--").and_then(|option| option.split_once('='));
         let given = option.map_or(&*argument, |(_, given)| given);
+        // The parser quotes an unknown option only up to its `=`.
+        for part in [given, argument.split('=').next().unwrap_or_default()] {
+            if let Some(end) = secret_name_end(part) {
+                redacted =
+                    redacted.replace(&format!("'{part}'"), &format!("'{}'", hide_from(part, Some(end))));
+            }
+        }
         // The parser quotes only the invalid item of a list.
         for part in std::iter::once(given).chain(given.split(',')).filter(|part| !part.is_empty()) {
             redacted = redacted.replace(part, &rejected(part));
@@ -115,6 +136,40 @@ pub fn syntax_error(source: &str, span: Option<Range<usize>>, reason: &str) -> S
 /// Whether the text has only the characters of base64.
 pub fn is_base64(text: &str) -> bool {
     text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"+/=".contains(&byte))
+}
+
+/// The normalized name that `text` starts with. It is ASCII, so its positions are also those of `text`.
+fn leading_name(text: &str) -> String {
+    let name = text.split(|char: char| !char.is_ascii_alphanumeric() && !"_.-".contains(char)).next();
+    name.unwrap_or_default().to_ascii_lowercase().replace(['.', '-'], "_")
+}
+
+/// If `text` starts with the name of a secret, possibly misspelled, the position after that name.
+fn secret_name_end(text: &str) -> Option<usize> {
+    let name = leading_name(text);
+    let typos = |end: usize, ending: &str| {
+        let lengths = ending.len() - TYPOS_MAX..=ending.len() + TYPOS_MAX;
+        let distances =
+            lengths.map(|length| strsim::osa_distance(&name[end.saturating_sub(length)..end], ending));
+        distances.min().filter(|distance| *distance <= TYPOS_MAX)
+    };
+    if SECRET_ENDINGS.iter().any(|ending| typos(name.len(), ending).is_some())
+        || ["_pass", "_pwd", "_secret"].iter().any(|ending| name.ends_with(ending))
+    {
+        return Some(name.len());
+    }
+    // A password may follow without any separator, but a further word continues the name: `--password-file`.
+    let (_, end) = (0..name.len()).filter_map(|end| Some((typos(end, "_password")?, end))).min()?;
+    (!name[end..].starts_with('_')).then_some(end)
+}
+
+/// Hides what follows a name that ends at `name_end`.
+fn hide_from(text: &str, name_end: Option<usize>) -> String {
+    match text.split_at(name_end.unwrap_or(text.len())) {
+        (name, "") => name.to_owned(),
+        (name, rest) if rest.starts_with('=') => format!("{name}={HIDDEN}"),
+        (name, _) => format!("{name}{HIDDEN}"),
+    }
 }
 
 fn contains_any(name: &str, parts: &[&str]) -> bool {
@@ -264,7 +319,9 @@ mod tests {
         let redacted = |text, line: &str| {
             usage_error(text, &mut format!("/secret/broker {line}").split(' ').map(Into::into))
         };
-        for line in ["--set ssl.key.password x", "--set ssl_key_password = x", "--password y x"] {
+        for line in
+            ["--set ssl.key.password x", "--set ssl_key_password = x", "--password y x", "--set a.pasword x"]
+        {
             assert_eq!(redacted("unexpected 'x'", line).as_deref(), Some("unexpected '[hidden]'"), "{line}");
         }
         assert_eq!(redacted("invalid 'x'", "--password y --cores x"), None);
@@ -273,6 +330,26 @@ mod tests {
             Some("invalid '[hidden]@c'")
         );
         assert_eq!(redacted("invalid 'a:b'", "a:b"), None);
+    }
+
+    #[test]
+    fn the_value_after_a_misspelled_name_is_hidden() {
+        for (name, rest) in [
+            ("ssl.key.pasword", " hunter2"),
+            ("ssl.key.pasword", "hunter2"),
+            ("SSL_KEY_PASSWD", ":hünter2=="),
+            ("sasl.jass.config", ":hunter2"),
+            ("--passwrod", ":hunter2"),
+        ] {
+            let text = format!("{name}{rest}");
+            assert_eq!(unknown_name(&text), format!("{name}{HIDDEN}"));
+            let mut arguments = ["bench", &text].into_iter().map(Into::into);
+            assert_eq!(usage_error(&format!("'{text}'"), &mut arguments), Some(format!("'{name}{HIDDEN}'")));
+        }
+        assert_eq!(unknown_name("any.name:hunter2"), "any.name[hidden]");
+        for text in ["ssl.key.pasword", "--pasword-file", "bootstrap.servers", "127.0.0.1:9092", "é", ""] {
+            assert_eq!(unknown_name(text), text);
+        }
     }
 
     #[test]

@@ -9,7 +9,7 @@ use coord::config::ConfigType;
 
 use super::Config;
 use super::names::{canonical, find};
-use super::secrets::{redact_invalid_value, redact_unknown_name};
+use super::secrets::redact_invalid_value;
 use crate::values::{HostPort, Value};
 
 /// The security protocol of a listener.
@@ -330,7 +330,7 @@ impl Config {
         let unknown_listener =
             |key: &str| format!("listener_name_{key} refers to a listener that is not in listeners");
         let Some((owner, _)) = split_listener_key(key) else {
-            let key = redact_unknown_name(key);
+            let key = protocol::redact::unknown_name(key);
             let settings =
                 listeners.iter().filter_map(|listener| key.strip_prefix(&listener_key(&listener.name, "")));
             let setting =

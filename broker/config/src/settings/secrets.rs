@@ -17,15 +17,6 @@ pub(crate) fn redact_invalid_value(name: &str, value: &str) -> String {
     if is_secret(name) { HIDDEN.to_owned() } else { redact::rejected(value) }
 }
 
-/// Redacts an unknown name for a message. If it starts with the name of a secret, the rest may be a value
-/// that lacks its `=`.
-pub(crate) fn redact_unknown_name(name: &str) -> String {
-    let name = redact::rejected(name);
-    let normalized = name.to_ascii_lowercase().replace(['.', '-'], "_");
-    let end = name.char_indices().map(|(end, _)| end).find(|end| is_secret(&normalized[..*end]));
-    end.map(|end| format!("{}{HIDDEN}", &name[..end])).unwrap_or(name)
-}
-
 impl Config {
     /// Fails if a value still contains the redaction marker of `--print-config`.
     pub(super) fn check_no_hidden_credentials(&self) -> Result<(), String> {

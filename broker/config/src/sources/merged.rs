@@ -7,7 +7,7 @@ use coord::config::broker::topic_default_names;
 use super::ConfigError;
 use crate::settings::listeners::{NamedAddresses, SecurityProtocol};
 use crate::settings::names::{canonical, find, normalize_name};
-use crate::settings::secrets::{redact_invalid_value, redact_unknown_name};
+use crate::settings::secrets::redact_invalid_value;
 use crate::settings::{Config, SETTINGS};
 
 /// The effective values and their origins.
@@ -88,7 +88,11 @@ impl MergedConfig {
             return Ok(());
         }
         let hint = nearest(&name).map(|known| format!("; did you mean {known}?")).unwrap_or_default();
-        Err(ConfigError::UnknownKey { origin: origin.to_owned(), key: redact_unknown_name(key), hint })
+        Err(ConfigError::UnknownKey {
+            origin: origin.to_owned(),
+            key: protocol::redact::unknown_name(key),
+            hint,
+        })
     }
 
     /// Applies a `listen` that overrides `listeners`, once all protocols are known. It changes an address,

@@ -115,7 +115,8 @@ fn parse_change(text: &str) -> Result<ConfigChange, String> {
         (_, Some(name)) => (name, ConfigOperation::Subtract),
         (None, None) => (name, ConfigOperation::Set),
     };
-    if name.is_empty() {
+    // In `NAME:VALUE` and `NAME VALUE`, the `=` belongs to the value, which may be a secret.
+    if name.is_empty() || name.contains([':', ' ', '\t']) {
         return Err(format!("expected NAME=VALUE, got '{text}'"));
     }
     Ok(ConfigChange { name: name.to_owned(), operation, value: value.to_owned() })

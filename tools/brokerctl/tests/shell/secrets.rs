@@ -21,6 +21,7 @@ fn errors_name_the_cause_and_no_secret() {
         ("profile list", "profiles.toml", "[a]\npassword = hunter2", "line 2, column 12: "),
         ("profile list", "profiles.toml", "[a]\nbootstrap = 'ann:hunter2@b:1'", "[hidden]@b:1"),
         ("topic list -b ann:hunter2@127.0.0.1:1", "file", "", "cannot have a user or password"),
+        ("config set broker 1 ssl.key.pasword:hunter2== -b 127.0.0.1:1", "file", "", "pasword[hidden]"),
         ("user hash ann --password-file hunter2", "file", "", "[hidden]: No such file"),
         (
             WITH_FILE,

@@ -43,7 +43,6 @@ use crate::identity;
 use crate::settings::Config;
 use crate::settings::listeners::{host_name, split_listener_key};
 use crate::settings::names::{canonical, find, normalize_name};
-use crate::settings::secrets::redact_unknown_name;
 
 /// An unparsed setting from a properties file or a variable.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -541,7 +540,7 @@ fn unused(raw: &RawSetting, reason: &str) -> UnusedSetting {
 
 /// The suggestion uses Kafka's spelling, to match the rest of the file.
 fn unknown(mut raw: RawSetting) -> UnusedSetting {
-    raw.original_name = redact_unknown_name(&raw.original_name);
+    raw.original_name = protocol::redact::unknown_name(&raw.original_name);
     let kafka_name = |name| find(name).and_then(|setting| setting.kafka_name).unwrap_or(name);
     let hint = nearest(&raw.name).map(|name| format!("; did you mean {}?", kafka_name(name)));
     let reason = format!("unknown setting{}", hint.unwrap_or_default());
