@@ -10,8 +10,8 @@ use super::coordinator::GroupCoordinator;
 use super::group::Group;
 use super::memory::{self, Claimant, Growth, Pool};
 
-/// The length up to which an existing offset's metadata may grow without a memory check. Kafka Streams
-/// changes the metadata with every commit.
+/// The length in bytes up to which an existing offset's metadata may grow without a memory check. Kafka
+/// Streams changes the metadata with every commit.
 const SHORT_METADATA_BYTES: usize = 64;
 
 /// The memory that the partitions of one commit have claimed so far.

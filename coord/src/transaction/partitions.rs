@@ -65,7 +65,7 @@ impl TransactionCoordinator {
         output
     }
 
-    /// Whether all of the partitions are part of the open transaction.
+    /// Checks that the producer is current and that its open transaction includes all of the partitions.
     pub(super) fn verify(&self, id: &str, producer: Producer, partitions: &Partitions) -> TransactionReply {
         match self.check_producer(id, producer) {
             Err(code) => TransactionReply::Rejected(code),

@@ -74,7 +74,8 @@ impl TransactionState {
 pub struct Transaction {
     /// The current producer id and epoch. A prepared transaction's markers carry these values.
     pub producer: Producer,
-    /// The previous producer id, whose epochs were exhausted, or -1.
+    /// The producer id that was replaced because its epochs were exhausted or the transactional id had
+    /// expired; otherwise -1.
     pub previous_producer_id: i64,
     /// If the epochs are exhausted, the producer id to use once the prepared transaction completes; otherwise
     /// -1.
@@ -82,7 +83,7 @@ pub struct Transaction {
     /// The epoch before the latest bump, if its producer was not replaced by another and may resume with
     /// InitProducerId (KIP-360, KIP-588); else -1.
     pub last_producer_epoch: i16,
-    /// The time after which an open transaction is aborted.
+    /// How long a transaction may stay open before it is aborted.
     pub timeout_ms: i32,
     pub state: TransactionState,
     pub partitions: Partitions,

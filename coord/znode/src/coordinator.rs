@@ -236,7 +236,8 @@ impl ZnodeCoordinator {
         self.next_offset
     }
 
-    /// Releases the responses and events whose records are below `high_watermark`.
+    /// Releases the responses and events whose records are below `high_watermark`, and restarts the timeouts
+    /// of the sessions whose connect responses are among them.
     pub fn on_committed(&mut self, high_watermark: i64, now: Now) {
         self.advance_clock(now);
         self.outbox.commit(high_watermark, now.monotonic);
@@ -248,7 +249,8 @@ impl ZnodeCoordinator {
         }
     }
 
-    /// Moves the pending responses to the outbox. Call it after each decision, once its records are replayed.
+    /// Attaches a newly opened or resumed session to its connection, and moves the pending responses to the
+    /// outbox. Call it after each decision, once its records are replayed.
     pub fn flush_responses(&mut self) {
         if let Some((id, connection)) = self.opened.take()
             && let Some(session) = self.sessions.get_mut(&id)

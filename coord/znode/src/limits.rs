@@ -31,7 +31,8 @@ pub(super) struct Reserve {
 }
 
 impl Reserve {
-    /// Charges a transaction, or returns `false` if it is rejected. Deletions are free.
+    /// Whether a transaction is admitted. While space is low, it is charged to the reserve. Deletions are
+    /// free.
     pub(super) fn admit(&mut self, records: &[ZnodeRecord]) -> bool {
         let Some(remaining_bytes) = &mut self.remaining_bytes else { return true };
         let record_bytes = |record: &ZnodeRecord| match record {

@@ -45,7 +45,7 @@ fn hard_limits(text: &str) -> (i64, i64) {
     (value("countHardLimit"), value("byteHardLimit"))
 }
 
-/// The node count and data bytes of the subtree at `path`.
+/// The node count and data bytes of the subtree at `path`, excluding everything within `/zookeeper`.
 fn usage(tree: &Tree, path: &str) -> (i64, i64) {
     let (mut count, mut bytes) = (0, 0);
     tree.walk(path, &mut |path, node| {
@@ -127,7 +127,7 @@ impl Quotas {
     /// Checks whether `count` nodes and `bytes` bytes may be added at a path.
     ///
     /// # Errors
-    /// QUOTA_EXCEEDED if that would exceed a hard limit.
+    /// QUOTA_EXCEEDED if quotas are enforced and that would exceed a hard limit.
     pub fn check(&self, path: &str, count: i64, bytes: i64) -> Result<(), ErrorCode> {
         if !self.is_enforced || self.by_path.is_empty() {
             return Ok(());

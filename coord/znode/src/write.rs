@@ -30,7 +30,7 @@ pub struct Context<'a> {
     /// The virtual nodes, which are derived from the cluster metadata.
     pub view: &'a View,
     pub quotas: &'a Quotas,
-    /// Whether the tree has reached its memory limit.
+    /// Whether the tree exceeds its memory limit.
     pub is_full: bool,
     /// The nodes that the client has just restored.
     pub(super) restored: &'a RestoredNodes,

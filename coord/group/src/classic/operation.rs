@@ -95,7 +95,7 @@ impl ClassicOperation<'_> {
     }
 
     /// Completes the join phase: removes dynamic members that have not rejoined, and starts the next
-    /// generation.
+    /// generation, unless only static members that have not rejoined remain.
     pub(super) fn complete_join(&mut self) {
         self.group.initial_delay = None;
         self.group.new_member_added = false;

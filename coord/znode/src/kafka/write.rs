@@ -155,8 +155,8 @@ impl View {
         }
     }
 
-    /// Acknowledges the sequential node with which Kafka's tools announce a config change. Brokers do not
-    /// watch it, so it is not stored.
+    /// Acknowledges the creation of the sequential node with which Kafka's tools announce a config change.
+    /// Brokers do not watch it, so it is not stored.
     fn config_change_notification(&mut self, kind: i32, path: &str, flags: i32) -> Option<Reply<'static>> {
         let is_sequential = CreateMode::from_flags(flags).is_some_and(CreateMode::is_sequential);
         if !is_sequential || !path.strip_prefix(&self.chroot)?.starts_with("/config/changes/") {
