@@ -18,7 +18,7 @@ use crate::messages::list_offsets::{ListOffsetsPartition, ListOffsetsTopic};
 use crate::messages::metadata::MetadataResponseTopic;
 use crate::messages::{ListOffsetsRequest, MetadataResponse};
 
-pub use address::{address_text, parse_address};
+pub use address::{AddressError, address_text, parse_address};
 
 /// The ListOffsets timestamp that requests the end offset of a partition.
 pub const LATEST_TIMESTAMP: i64 = -1;
@@ -143,13 +143,17 @@ pub fn list_offsets<'a>(
     }
 }
 
-/// Parses a command-line `acks` value. The error lists the valid values.
-pub fn parse_acks(text: &str) -> Result<i16, String> {
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[error("expected 0, 1 or all")]
+pub struct InvalidAcks;
+
+/// Parses a command-line `acks` value.
+pub fn parse_acks(text: &str) -> Result<i16, InvalidAcks> {
     match text {
         "0" => Ok(0),
         "1" => Ok(1),
         "all" | "-1" => Ok(-1),
-        _ => Err("expected 0, 1 or all".to_owned()),
+        _ => Err(InvalidAcks),
     }
 }
 

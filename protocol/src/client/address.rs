@@ -9,32 +9,39 @@ const DEFAULT_PORT: u16 = 9092;
 /// Schemes that require more than a plaintext connection. Any other scheme is treated as a listener name.
 const NON_PLAINTEXT_SCHEMES: [&str; 5] = ["SSL", "SASL_SSL", "SASL_PLAINTEXT", "HTTP", "HTTPS"];
 
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum AddressError {
+    #[error("a broker address cannot have a user or password: set them in the --command-config file")]
+    Credentials,
+    /// The text is redacted.
+    #[error("invalid broker address '{0}': expected host:port, [IPv6 address]:port or host (default port {port})", port = DEFAULT_PORT)]
+    Malformed(String),
+    #[error("unsupported scheme {0}: use the address of a Kafka client listener")]
+    UnsupportedScheme(String),
+    #[error(
+        "'{address}' needs security settings: use host:port, and set security.protocol={protocol} in the --command-config file"
+    )]
+    NeedsSecurity { address: String, protocol: String },
+}
+
 /// Normalizes one address of a list to `host:port`. Accepts `localhost`, `broker-1:9092`, `[::1]:9092` and
 /// `PLAINTEXT://broker-1:9092`. Empty input yields an empty string, so that a list may end with a comma.
-pub fn parse_address(text: &str) -> Result<String, String> {
+pub fn parse_address(text: &str) -> Result<String, AddressError> {
     let text = text.trim();
     if text.is_empty() {
         return Ok(String::new());
     }
     if text.contains('@') {
-        return Err("a broker address cannot have a user or password: set them in the --command-config file"
-            .to_owned());
+        return Err(AddressError::Credentials);
     }
-    let invalid = || {
-        let text = redact::rejected(text);
-        format!(
-            "invalid broker address '{text}': expected host:port, [IPv6 address]:port or host (default port {DEFAULT_PORT})"
-        )
-    };
+    let invalid = || AddressError::Malformed(redact::rejected(text));
     let address = match text.split_once("://") {
         Some((scheme, _)) if NON_PLAINTEXT_SCHEMES.iter().any(|known| known.eq_ignore_ascii_case(scheme)) => {
             return Err(match scheme.to_ascii_uppercase().as_str() {
-                "HTTP" | "HTTPS" => {
-                    format!("unsupported scheme {scheme}: use the address of a Kafka client listener")
+                "HTTP" | "HTTPS" => AddressError::UnsupportedScheme(scheme.to_owned()),
+                protocol => {
+                    AddressError::NeedsSecurity { address: text.to_owned(), protocol: protocol.to_owned() }
                 }
-                protocol => format!(
-                    "'{text}' needs security settings: use host:port, and set security.protocol={protocol} in the --command-config file"
-                ),
             });
         }
         Some((_, address)) => address,
@@ -107,10 +114,22 @@ mod tests {
         for text in
             ["a:b", "a:", ":9092", "a:99999", "a:1 b:2", "a:1;b:2", "[::1", "[::1]9092", "a/b", "a:1:2"]
         {
-            assert!(parse_address(text).is_err_and(|reason| reason.contains("host:port")), "{text}");
+            assert!(
+                parse_address(text).is_err_and(|reason| reason.to_string().contains("host:port")),
+                "{text}"
+            );
         }
-        assert!(parse_address("ssl://a:9093").is_err_and(|reason| reason.contains("security.protocol=SSL ")));
-        assert!(parse_address("ssl://ann:hunter2@a:9093").is_err_and(|reason| !reason.contains("hunter2")));
-        assert!(parse_address("https://a").is_err_and(|reason| reason.contains("unsupported scheme https")));
+        assert!(
+            parse_address("ssl://a:9093")
+                .is_err_and(|reason| reason.to_string().contains("security.protocol=SSL "))
+        );
+        assert!(
+            parse_address("ssl://ann:hunter2@a:9093")
+                .is_err_and(|reason| !reason.to_string().contains("hunter2"))
+        );
+        assert!(
+            parse_address("https://a")
+                .is_err_and(|reason| reason.to_string().contains("unsupported scheme https"))
+        );
     }
 }

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use protocol::client::parse_address;
+use protocol::client::{AddressError, parse_address};
 use protocol::redact;
 
 use crate::connector::Connector;
@@ -109,7 +109,7 @@ fn load_current_profile(env: EnvLookup<'_>) -> Result<(Option<String>, Profile),
 ///
 /// # Errors
 /// Fails if `text` is not a valid address.
-pub fn parse_bootstrap(text: &str) -> Result<String, String> {
+pub fn parse_bootstrap(text: &str) -> Result<String, AddressError> {
     match text.trim().rsplit_once(':') {
         Some((start, port))
             if (start.is_empty() || start.ends_with("://")) && port.parse::<u16>().is_ok() =>
@@ -121,7 +121,10 @@ pub fn parse_bootstrap(text: &str) -> Result<String, String> {
 }
 
 fn parse_bootstrap_list(list: &str) -> Result<Vec<String>, SettingsError> {
-    list.split(',').map(parse_bootstrap).collect::<Result<_, _>>().map_err(SettingsError)
+    list.split(',')
+        .map(parse_bootstrap)
+        .collect::<Result<_, AddressError>>()
+        .map_err(|error| SettingsError(error.to_string()))
 }
 
 #[cfg(test)]

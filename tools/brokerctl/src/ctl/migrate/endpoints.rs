@@ -61,8 +61,8 @@ impl ClusterEndpoint {
         let settings = config.map(Settings::read).transpose()?.unwrap_or_default();
         let servers = brokers.or(settings.bootstrap.as_deref()).unwrap_or_default();
         let addresses = servers.split(',').filter(|address| !address.trim().is_empty());
-        let bootstrap = addresses.map(parse_bootstrap).collect::<Result<Vec<String>, String>>();
-        let bootstrap = bootstrap.map_err(CtlError::Usage)?;
+        let bootstrap = addresses.map(parse_bootstrap).collect::<Result<Vec<String>, _>>();
+        let bootstrap = bootstrap.map_err(|error| CtlError::Usage(error.to_string()))?;
         if bootstrap.is_empty() {
             let missing = "no bootstrap servers: set bootstrap.servers in the properties file, or list brokers in --from or --to";
             return Err(CtlError::Usage(missing.to_owned()));
