@@ -30,6 +30,7 @@ pub mod voters;
 pub use crate::settings::security::ClusterTls;
 pub use flags::Flags;
 pub use settings::Config;
+pub use settings::checks::CheckError;
 pub use settings::listeners::{
     CLUSTER_LISTENER, ClientListener, Listener, ListenerError, SecurityProtocol, ZOOKEEPER_LISTENER,
     host_name,
@@ -37,6 +38,6 @@ pub use settings::listeners::{
 pub use sources::{ConfigError, LoadedConfig, load, read, read_all};
 pub use values::{
     Assignors, ByteSize, CORES_MAX, Cores, Durability, FileIo, GroupMigration, HostPort, IoBackend,
-    JournalBypass, LogFormat, ProcessRoles, RebalanceProtocols, ReplicaSelector, ZeroCopy,
+    JournalBypass, LogFormat, ProcessRoles, RebalanceProtocols, ReplicaSelector, ValueError, ZeroCopy,
 };
 pub use voters::{QuorumVoter, QuorumVoters};

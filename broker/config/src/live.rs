@@ -56,7 +56,7 @@ impl LiveConfig {
                 broker_log::warn!(
                     setting = definition.name,
                     value,
-                    allowed,
+                    allowed = allowed.to_string(),
                     "ignoring an invalid dynamic setting"
                 );
             }

@@ -1,6 +1,6 @@
 //! The [`Config`] struct, which is the only source of each setting's documentation.
 
-mod checks;
+pub(crate) mod checks;
 mod groups;
 pub(crate) mod listeners;
 pub mod lists;
@@ -24,7 +24,7 @@ use crate::settings::zookeeper::{FourLetterWords, ZookeeperListen};
 use crate::values::{
     Assignors, ByteSize, ClusterId, Cores, Durability, FileIo, GroupMigration, HostPort, IoBackend,
     JournalBypass, LogFormat, Paths, ProcessRoles, RebalanceProtocols, ReplicaSelector, SaslMechanisms,
-    TlsVersions, Value, ZeroCopy,
+    TlsVersions, Value, ValueError, ZeroCopy,
 };
 use crate::voters::QuorumVoters;
 
@@ -38,7 +38,7 @@ pub struct Setting {
     /// The lines of the doc comment.
     pub doc: &'static [&'static str],
     /// Parses and stores a value. The error describes the allowed values.
-    pub set: fn(&mut Config, &str) -> Result<(), String>,
+    pub set: fn(&mut Config, &str) -> Result<(), ValueError>,
     /// Formats the value as TOML.
     pub get: fn(&Config) -> String,
     /// Formats the value for DescribeConfigs; `None` if it is unset.
@@ -816,15 +816,15 @@ mod tests {
         };
         assert_eq!(valid.check(), Ok(()));
         let mut other = Config { node_id: 3, ..valid.clone() };
-        assert!(other.check().unwrap_err().contains("node 3 is not in controller_quorum_voters"));
+        assert!(other.check().unwrap_err().to_string().contains("node 3 is not in controller_quorum_voters"));
         other.process_roles = ProcessRoles(vec!["broker".into()]);
-        assert!(other.check().unwrap_err().contains("cluster_listen is required"));
+        assert!(other.check().unwrap_err().to_string().contains("cluster_listen is required"));
         other.cluster_listen = Some(HostPort { host: "c".into(), port: 0 });
         assert_eq!(other.check(), Ok(()));
         let without_role = Config { process_roles: other.process_roles.clone(), ..valid.clone() };
-        assert!(without_role.check().unwrap_err().contains("must include controller"));
+        assert!(without_role.check().unwrap_err().to_string().contains("must include controller"));
         let without_secret = Config { cluster_secret_file: None, ..valid };
-        assert!(without_secret.check().unwrap_err().contains("requires cluster_secret_file"));
+        assert!(without_secret.check().unwrap_err().to_string().contains("requires cluster_secret_file"));
     }
 
     #[test]
@@ -833,13 +833,16 @@ mod tests {
         let config =
             Config { group_min_session_timeout_ms: 10, group_max_session_timeout_ms: 5, ..Config::default() };
         assert_eq!(
-            config.check(),
+            config.check().map_err(|error| error.to_string()),
             Err(
                 "group_min_session_timeout_ms = 10 must not be greater than group_max_session_timeout_ms = 5"
                     .to_owned()
             )
         );
         let config = Config { offsets_topic_segment_bytes: 1000, ..Config::default() };
-        assert_eq!(config.check(), Err("offsets_topic_segment_bytes = 1000 is too small".to_owned()));
+        assert_eq!(
+            config.check().map_err(|error| error.to_string()),
+            Err("offsets_topic_segment_bytes = 1000 is too small".to_owned())
+        );
     }
 }

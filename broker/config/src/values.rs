@@ -7,10 +7,22 @@ use std::path::PathBuf;
 
 use coord::config::ConfigType;
 
+/// Text that is not a value of a setting's type. It displays the allowed values, to follow "expected", and
+/// not the text, which may be a secret.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
+pub struct ValueError(pub(crate) String);
+
+impl From<&str> for ValueError {
+    fn from(allowed: &str) -> Self {
+        ValueError(allowed.to_owned())
+    }
+}
+
 /// The type of a setting, which is parsed from text and formatted as TOML.
 pub trait Value: Sized {
     /// Parses a value. The error describes the allowed values.
-    fn read(text: &str) -> Result<Self, String>;
+    fn read(text: &str) -> Result<Self, ValueError>;
     fn to_toml(&self) -> String;
     /// Formats the value for DescribeConfigs; `None` if it is unset.
     fn to_text(&self) -> Option<String>;
@@ -21,9 +33,9 @@ pub trait Value: Sized {
 macro_rules! integer_value {
     ($($integer:ty: $kind:ident),*) => {$(
         impl Value for $integer {
-            fn read(text: &str) -> Result<Self, String> {
+            fn read(text: &str) -> Result<Self, ValueError> {
                 text.trim().replace('_', "").parse().map_err(|_| {
-                    format!("an integer from {} to {}", <$integer>::MIN, <$integer>::MAX)
+                    ValueError(format!("an integer from {} to {}", <$integer>::MIN, <$integer>::MAX))
                 })
             }
             fn to_toml(&self) -> String {
@@ -39,7 +51,7 @@ macro_rules! integer_value {
 integer_value!(i16: Short, i32: Int, i64: Long, u32: Int, u64: Long, usize: Long);
 
 impl Value for f64 {
-    fn read(text: &str) -> Result<Self, String> {
+    fn read(text: &str) -> Result<Self, ValueError> {
         let number = text.trim().replace('_', "").parse().ok();
         number.filter(|number: &f64| number.is_finite()).ok_or_else(|| "a number".into())
     }
@@ -54,7 +66,7 @@ impl Value for f64 {
 }
 
 impl Value for bool {
-    fn read(text: &str) -> Result<Self, String> {
+    fn read(text: &str) -> Result<Self, ValueError> {
         match text.trim().to_ascii_lowercase().as_str() {
             "true" => Ok(true),
             "false" => Ok(false),
@@ -71,7 +83,7 @@ impl Value for bool {
 }
 
 impl Value for String {
-    fn read(text: &str) -> Result<Self, String> {
+    fn read(text: &str) -> Result<Self, ValueError> {
         Ok(text.to_owned())
     }
     fn to_toml(&self) -> String {
@@ -84,7 +96,7 @@ impl Value for String {
 }
 
 impl Value for PathBuf {
-    fn read(text: &str) -> Result<Self, String> {
+    fn read(text: &str) -> Result<Self, ValueError> {
         if text.is_empty() { Err("a path".into()) } else { Ok(PathBuf::from(text)) }
     }
     fn to_toml(&self) -> String {
@@ -107,7 +119,7 @@ pub struct ClusterId {
 }
 
 impl Value for ClusterId {
-    fn read(text: &str) -> Result<Self, String> {
+    fn read(text: &str) -> Result<Self, ValueError> {
         let id = protocol::parse_uuid_text(text.trim().trim_end_matches('=')).filter(|id| !id.is_nil());
         id.map(|uuid| ClusterId { uuid, text: text.trim().to_owned() })
             .ok_or_else(|| "22 characters of URL-safe base64, such as 5L6g3nShT-eMCtK--X86sw".into())
@@ -126,7 +138,7 @@ impl Value for ClusterId {
 pub struct Paths(pub Vec<PathBuf>);
 
 impl Value for Paths {
-    fn read(text: &str) -> Result<Self, String> {
+    fn read(text: &str) -> Result<Self, ValueError> {
         Ok(Paths(list_items(text).map(PathBuf::from).collect()))
     }
     fn to_toml(&self) -> String {
@@ -146,7 +158,7 @@ fn list_items(text: &str) -> impl Iterator<Item = &str> {
 
 /// An optional value is written as an empty string when it is absent.
 impl<T: Value> Value for Option<T> {
-    fn read(text: &str) -> Result<Self, String> {
+    fn read(text: &str) -> Result<Self, ValueError> {
         if text.is_empty() { Ok(None) } else { T::read(text).map(Some) }
     }
     fn to_toml(&self) -> String {
@@ -194,7 +206,7 @@ impl HostPort {
 }
 
 impl Value for HostPort {
-    fn read(text: &str) -> Result<Self, String> {
+    fn read(text: &str) -> Result<Self, ValueError> {
         const ALLOWED: &str = "HOST:PORT, such as 127.0.0.1:9092, [::1]:9092 or broker-1.example.com:9092";
         let (host, port) = text.trim().rsplit_once(':').ok_or(ALLOWED)?;
         let bare = host.strip_prefix('[').and_then(|rest| rest.strip_suffix(']'));
@@ -230,7 +242,7 @@ pub struct ByteSize(pub u64);
 const UNITS: [(&str, u64); 4] = [("T", 1 << 40), ("G", 1 << 30), ("M", 1 << 20), ("K", 1 << 10)];
 
 impl Value for ByteSize {
-    fn read(text: &str) -> Result<Self, String> {
+    fn read(text: &str) -> Result<Self, ValueError> {
         let text = text.trim().to_ascii_uppercase();
         let text = text.strip_suffix("IB").or_else(|| text.strip_suffix('B')).unwrap_or(&text);
         let (digits, unit) = UNITS
@@ -277,7 +289,7 @@ pub enum Cores {
 pub const CORES_MAX: usize = 1024;
 
 impl Value for Cores {
-    fn read(text: &str) -> Result<Self, String> {
+    fn read(text: &str) -> Result<Self, ValueError> {
         const ALLOWED: &str = "all, or a list of cores and ranges without duplicates, such as 0-7 or 0,2,4-6";
         if text.trim() == "all" {
             return Ok(Cores::All);
@@ -339,7 +351,7 @@ macro_rules! words_value {
         }
 
         impl Value for $name {
-            fn read(text: &str) -> Result<Self, String> {
+            fn read(text: &str) -> Result<Self, ValueError> {
                 let words: Vec<String> = list_items(text).map(str::to_owned).collect();
                 let known: &[&str] = &$words;
                 let least: &[&str] = &$least;
@@ -347,7 +359,7 @@ macro_rules! words_value {
                 let has = |word: &&str| words.iter().any(|given| given == word);
                 if words.is_empty() || !words.iter().all(is_known) || !least.iter().all(has) {
                     let must = if least.is_empty() { String::new() } else { format!(" (must include {})", least.join(", ")) };
-                    return Err(format!("a list of one or more of: {}{must}", known.join(", ")));
+                    return Err(ValueError(format!("a list of one or more of: {}{must}", known.join(", "))));
                 }
                 Ok($name(words))
             }
@@ -407,10 +419,10 @@ macro_rules! word_value {
         pub enum $name { $($(#[$variant_doc])* $variant),* }
 
         impl $crate::values::Value for $name {
-            fn read(text: &str) -> Result<Self, String> {
+            fn read(text: &str) -> Result<Self, $crate::values::ValueError> {
                 match text.trim() {
                     $(word if word.eq_ignore_ascii_case($word) => Ok($name::$variant),)*
-                    _ => Err(format!("one of: {}", [$($word),*].join(", "))),
+                    _ => Err($crate::values::ValueError(format!("one of: {}", [$($word),*].join(", ")))),
                 }
             }
             fn to_toml(&self) -> String {
@@ -429,8 +441,8 @@ macro_rules! word_value {
         }
 
         impl std::str::FromStr for $name {
-            type Err = String;
-            fn from_str(text: &str) -> Result<Self, String> {
+            type Err = $crate::values::ValueError;
+            fn from_str(text: &str) -> Result<Self, $crate::values::ValueError> {
                 <Self as $crate::values::Value>::read(text)
             }
         }

@@ -4,7 +4,7 @@ use std::fmt;
 
 use coord::config::ConfigType;
 
-use crate::values::{HostPort, Value};
+use crate::values::{HostPort, Value, ValueError};
 
 /// The ids and addresses of a cluster's controllers: `1@host:port,2@host:port`. Empty on a standalone node.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -29,7 +29,7 @@ impl QuorumVoters {
 }
 
 impl Value for QuorumVoters {
-    fn read(text: &str) -> Result<Self, String> {
+    fn read(text: &str) -> Result<Self, ValueError> {
         const ALLOWED: &str =
             "a list of ID@HOST:PORT without duplicates, such as 1@10.0.0.1:9093,2@10.0.0.2:9093";
         let mut voters: Vec<QuorumVoter> = Vec::new();

@@ -10,7 +10,7 @@ use coord::config::ConfigType;
 use super::Config;
 use super::names::{canonical, find};
 use super::secrets::redact_invalid_value;
-use crate::values::{HostPort, Value};
+use crate::values::{HostPort, Value, ValueError};
 
 /// The security protocol of a listener.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -67,7 +67,7 @@ impl SecurityProtocol {
 }
 
 impl Value for SecurityProtocol {
-    fn read(text: &str) -> Result<Self, String> {
+    fn read(text: &str) -> Result<Self, ValueError> {
         Self::from_name(text.trim()).ok_or_else(|| "PLAINTEXT, SSL, SASL_PLAINTEXT or SASL_SSL".into())
     }
     fn to_toml(&self) -> String {
@@ -153,17 +153,17 @@ impl fmt::Display for NamedAddresses {
 }
 
 impl Value for NamedAddresses {
-    fn read(text: &str) -> Result<Self, String> {
+    fn read(text: &str) -> Result<Self, ValueError> {
         const ALLOWED: &str = "a list of NAME://HOST:PORT, such as PLAINTEXT://127.0.0.1:9092,EXTERNAL://:9094 (an empty host means all interfaces)";
         let parse_entry = |element: &str| {
             let (name, address) = element.split_once("://").unwrap_or((MAIN_LISTENER, element));
             let is_name = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'_' | b'-' | b'.');
             if name.is_empty() || !name.bytes().all(is_name) {
-                return Err(ALLOWED.to_owned());
+                return Err(ValueError::from(ALLOWED));
             }
             let wildcard = address.strip_prefix(':').map(|port| format!("0.0.0.0:{port}"));
             let address = HostPort::read(&wildcard.unwrap_or_else(|| address.to_owned()));
-            Ok((name.to_ascii_uppercase(), address.map_err(|_| ALLOWED.to_owned())?))
+            Ok((name.to_ascii_uppercase(), address.map_err(|_| ALLOWED)?))
         };
         elements(text).map(parse_entry).collect::<Result<_, _>>().map(NamedAddresses)
     }
@@ -201,7 +201,7 @@ impl fmt::Display for ProtocolMap {
 }
 
 impl Value for ProtocolMap {
-    fn read(text: &str) -> Result<Self, String> {
+    fn read(text: &str) -> Result<Self, ValueError> {
         const ALLOWED: &str = "a list of NAME:PROTOCOL, such as EXTERNAL:SASL_SSL, where PROTOCOL is PLAINTEXT, SSL, SASL_PLAINTEXT or SASL_SSL";
         let parse_entry = |element: &str| {
             let (name, protocol) = element.rsplit_once(':')?;
@@ -316,7 +316,7 @@ impl Config {
             let key = listener_key(name, setting);
             let Some(value) = self.listener_overrides.get(&key) else { continue };
             (find(setting).expect("the name of a setting").set)(&mut listener_config, value).map_err(
-                |allowed| {
+                |ValueError(allowed)| {
                     let value = redact_invalid_value(setting, value);
                     ListenerError::InvalidOverride { key, value, allowed }
                 },

@@ -4,7 +4,7 @@ use std::fmt;
 
 use coord::config::ConfigType;
 
-use crate::values::{HostPort, Value};
+use crate::values::{HostPort, Value, ValueError};
 
 /// An element of a [`List`].
 pub trait Item: Sized + fmt::Display {
@@ -19,12 +19,12 @@ pub trait Item: Sized + fmt::Display {
 pub struct List<T>(pub Vec<T>);
 
 impl<T: Item> Value for List<T> {
-    fn read(text: &str) -> Result<Self, String> {
+    fn read(text: &str) -> Result<Self, ValueError> {
         let items = text.split(',').map(str::trim).filter(|item| !item.is_empty()).map(T::parse);
         items
             .collect::<Option<_>>()
             .map(List)
-            .ok_or_else(|| format!("a comma-separated list of {}", T::SYNTAX))
+            .ok_or_else(|| ValueError(format!("a comma-separated list of {}", T::SYNTAX)))
     }
     fn to_toml(&self) -> String {
         self.to_text().to_toml()

@@ -10,7 +10,7 @@ pub(crate) use protocol::redact::{HIDDEN, is_secret};
 use protocol::{jaas, redact};
 
 use super::{Config, SETTINGS};
-use crate::values::Value;
+use crate::values::{Value, ValueError};
 
 /// Redacts an invalid value for an error message. `name` is the normalized name of the setting.
 pub(crate) fn redact_invalid_value(name: &str, value: &str) -> String {
@@ -90,9 +90,9 @@ impl fmt::Debug for Password {
 }
 
 impl Value for Password {
-    fn read(text: &str) -> Result<Self, String> {
+    fn read(text: &str) -> Result<Self, ValueError> {
         match text {
-            HIDDEN => Err("the actual value, which --print-config does not show".to_owned()),
+            HIDDEN => Err("the actual value, which --print-config does not show".into()),
             _ => Ok(Password(text.to_owned())),
         }
     }
@@ -120,10 +120,10 @@ impl Users {
 }
 
 impl Value for Users {
-    fn read(text: &str) -> Result<Self, String> {
+    fn read(text: &str) -> Result<Self, ValueError> {
         const ALLOWED: &str = "JAAS options such as user_ann=\"password\"";
         let modules = jaas::parse_modules(Password::read(text)?.reveal())
-            .map_err(|error| format!("{ALLOWED} ({error})"))?;
+            .map_err(|error| ValueError(format!("{ALLOWED} ({error})")))?;
         // As in Kafka, the first module that defines a user wins.
         let users = modules.iter().rev().flat_map(jaas::LoginModule::users);
         let users: BTreeMap<_, _> =
@@ -131,7 +131,7 @@ impl Value for Users {
         if users.is_empty() != modules.is_empty()
             || users.iter().any(|(name, password)| name.is_empty() || password.0.is_empty())
         {
-            return Err(format!("{ALLOWED}, without empty names or passwords"));
+            return Err(ValueError(format!("{ALLOWED}, without empty names or passwords")));
         }
         Ok(Users(users))
     }

@@ -11,19 +11,19 @@ use rustls::crypto::CryptoProvider;
 
 use crate::settings::Config;
 use crate::settings::listeners::{Listener, SecurityProtocol};
-use crate::values::Value;
+use crate::values::{Value, ValueError};
 
 /// Principals, as Kafka lists them: `User:admin;User:CN=ops,O=example`.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Principals(pub BTreeSet<Principal>);
 
 impl Value for Principals {
-    fn read(text: &str) -> Result<Self, String> {
+    fn read(text: &str) -> Result<Self, ValueError> {
         let names = text.split(';').map(str::trim).filter(|name| !name.is_empty());
         let principals = names.map(Principal::parse).collect::<Option<_>>();
-        principals.map(Principals).ok_or_else(|| {
-            "a semicolon-separated list of TYPE:NAME, such as User:admin;User:operator".to_owned()
-        })
+        principals
+            .map(Principals)
+            .ok_or_else(|| "a semicolon-separated list of TYPE:NAME, such as User:admin;User:operator".into())
     }
     fn to_toml(&self) -> String {
         toml::Value::String(self.to_text().unwrap_or_default()).to_string()
@@ -53,12 +53,12 @@ const CLASSES: [&str; 3] = [
 ];
 
 impl Value for Authorizer {
-    fn read(text: &str) -> Result<Self, String> {
+    fn read(text: &str) -> Result<Self, ValueError> {
         match text.trim() {
             "auto" => Ok(Authorizer::Auto),
             "" => Ok(Authorizer::Off),
             class if CLASSES.contains(&class) => Ok(Authorizer::On),
-            _ => Err(format!("\"auto\", \"\" (no authorization), or {}", CLASSES[0])),
+            _ => Err(ValueError(format!("\"auto\", \"\" (no authorization), or {}", CLASSES[0]))),
         }
     }
     fn to_toml(&self) -> String {

@@ -7,7 +7,7 @@ use protocol::zookeeper::Word;
 
 use crate::settings::Config;
 use crate::settings::listeners::{Listener, SecurityProtocol, ZOOKEEPER_LISTENER};
-use crate::values::{HostPort, Value};
+use crate::values::{HostPort, Value, ValueError};
 
 /// ZooKeeper's standard client port.
 pub const DEFAULT_PORT: u16 = 2181;
@@ -34,7 +34,7 @@ pub enum ZookeeperListen {
 const IF_FREE: &str = "if-free ";
 
 impl Value for ZookeeperListen {
-    fn read(text: &str) -> Result<Self, String> {
+    fn read(text: &str) -> Result<Self, ValueError> {
         match text.trim() {
             "" | "off" => Ok(ZookeeperListen::Off),
             "auto" => Ok(ZookeeperListen::Auto),
@@ -42,7 +42,7 @@ impl Value for ZookeeperListen {
                 Some(address) => HostPort::read(address).map(ZookeeperListen::IfFree),
                 None => HostPort::read(text).map(ZookeeperListen::At),
             }
-            .map_err(|allowed| format!("auto, off, {IF_FREE}HOST:PORT, or {allowed}")),
+            .map_err(|allowed| ValueError(format!("auto, off, {IF_FREE}HOST:PORT, or {allowed}"))),
         }
     }
 
@@ -75,7 +75,7 @@ impl FourLetterWords {
 }
 
 impl Value for FourLetterWords {
-    fn read(text: &str) -> Result<Self, String> {
+    fn read(text: &str) -> Result<Self, ValueError> {
         if text.trim() == "*" {
             return Ok(FourLetterWords(Word::ALL.to_vec()));
         }
@@ -84,7 +84,7 @@ impl Value for FourLetterWords {
             let known = Word::ALL.iter().copied().find(|word| word.text() == text);
             known.ok_or_else(|| {
                 let all: Vec<&str> = Word::ALL.iter().map(|word| word.text()).collect();
-                format!("*, or a list of any of: {}", all.join(","))
+                ValueError(format!("*, or a list of any of: {}", all.join(",")))
             })
         };
         text.split(',')
@@ -197,7 +197,7 @@ mod tests {
     fn four_letter_words_are_parsed_ignoring_case_and_whitespace() {
         assert_eq!(FourLetterWords::read("*").unwrap().0.len(), Word::ALL.len());
         assert_eq!(FourLetterWords::read(" Ruok, stat,").unwrap().0, [Word::Ruok, Word::Stat]);
-        assert!(FourLetterWords::read("kill").unwrap_err().contains("ruok"));
+        assert!(FourLetterWords::read("kill").unwrap_err().to_string().contains("ruok"));
         let defaults = FourLetterWords::defaults();
         assert_eq!(FourLetterWords::read(&defaults.to_text().unwrap()), Ok(defaults));
     }

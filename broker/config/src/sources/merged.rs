@@ -53,7 +53,7 @@ impl MergedConfig {
             |known| if is_key_implied(known) { origin.to_owned() } else { format!("{origin}: {key}") };
         let config = &mut self.config;
         if let Some(setting) = find(&name) {
-            (setting.set)(config, value).map_err(bad_value)?;
+            (setting.set)(config, value).map_err(|allowed| bad_value(allowed.to_string()))?;
             self.origins.insert(setting.name.to_owned(), describe_origin(setting.name));
             // The short forms and Kafka's settings are equivalent, so the last one wins. For `listen` after
             // `listeners`, see `finalize_listen`.
