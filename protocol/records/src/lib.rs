@@ -3,6 +3,7 @@
 //!
 //! - [`records`]: record batches: parsing, validation and building; [`compression`]: their codecs;
 //! - [`message_set`]: records in the formats of clients before Kafka 0.11;
+//! - [`cursor`]: bounds-checked reads from a slice;
 //! - [`error`]: Kafka's error codes, which validation returns.
 
 pub mod compression;
