@@ -106,7 +106,9 @@ fn run(flags: &Flags) -> Result<(), Error> {
     let prepared = Preflight::new(&planned, problems)?;
     prepared.warnings.iter().for_each(|warning| broker_log::warn!("{warning}"));
     let membership = match zookeeper {
-        Some((port, chroot)) => local_cluster::join(&mut config, port, chroot).map_err(Error::Other)?,
+        Some((port, chroot)) => {
+            local_cluster::join(&mut config, port, chroot).map_err(|error| Error::Other(error.to_string()))?
+        }
         None => None,
     };
     if let Some(connect) = remote_connect.filter(|_| !config.is_clustered() && !config.cluster_standalone) {

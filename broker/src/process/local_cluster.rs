@@ -83,8 +83,8 @@ struct Member {
 /// the broker is standalone or has an explicit cluster configuration.
 ///
 /// # Errors
-/// A message that explains why the shared directory cannot be used.
-pub fn join(config: &mut Config, port: u16, chroot: &str) -> Result<Option<LocalCluster>, String> {
+/// Fails if the shared directory cannot be used.
+pub fn join(config: &mut Config, port: u16, chroot: &str) -> io::Result<Option<LocalCluster>> {
     if !can_join(config) {
         return Ok(None);
     }
@@ -92,7 +92,9 @@ pub fn join(config: &mut Config, port: u16, chroot: &str) -> Result<Option<Local
     // SAFETY: the call has no arguments and always succeeds.
     let user = unsafe { libc::getuid() };
     let shared_dir = std::env::temp_dir().join(format!("broker-neighbours-{user}")).join(port.to_string());
-    let io_error = |path: &Path, error: io::Error| format!("cannot use {}: {error}", path.display());
+    let io_error = |path: &Path, error: io::Error| {
+        io::Error::new(error.kind(), format!("cannot use {}: {error}", path.display()))
+    };
     ensure_private_dir(shared_dir.parent().expect("the path has a parent"), user)
         .map_err(|error| io_error(&shared_dir, error))?;
     ensure_private_dir(&shared_dir, user).map_err(|error| io_error(&shared_dir, error))?;
@@ -182,10 +184,11 @@ fn is_in_use(shared_dir: &Path, members: &[Member]) -> bool {
 
 /// Sets the ports in `config` that [`join`] would, without side effects. The internal listener's port is
 /// chosen only at startup.
-pub fn preview(config: &mut Config, port: u16, chroot: &str) -> Result<(), String> {
+pub fn preview(config: &mut Config, port: u16, chroot: &str) -> io::Result<()> {
     if can_join(config) {
         if !chroot.is_empty() && !coord::znode::path::is_valid(chroot) {
-            return Err(format!("zookeeper.connect has an invalid chroot path {chroot:?}"));
+            let message = format!("zookeeper.connect has an invalid chroot path {chroot:?}");
+            return Err(io::Error::new(io::ErrorKind::InvalidInput, message));
         }
         config.cluster_secret_file = None;
         let address = HostPort { host: Ipv4Addr::LOCALHOST.to_string(), port: 0 };
