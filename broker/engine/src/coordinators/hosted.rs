@@ -124,7 +124,7 @@ impl<H: Host, C: Coordinator> Coordinators<H, C> {
         self.partitions.borrow().values().cloned().collect()
     }
 
-    /// Holds back responses and messages until the returned sender is dropped.
+    /// Holds back replies and messages until the returned sender is dropped.
     pub fn pause(&self) -> oneshot::Sender<()> {
         let (pause, ended) = oneshot::channel();
         self.pause.replace(Some(ended.shared()));

@@ -86,7 +86,7 @@ impl From<BatchError> for AppendFailure {
 pub type AppendResult = Result<AppendSuccess, AppendFailure>;
 
 /// Appends all batches in order, after queueing if the store has no capacity. Resolves once they are
-/// acknowledged, with results in the order of `appends`.
+/// acknowledged, or only appended with acks=0, with results in the order of `appends`.
 pub fn append_all<H: AppendHost>(
     host: &Rc<H>,
     appends: Few<PartitionAppend>,

@@ -56,7 +56,8 @@ pub fn not_a_mirror() -> AppendFailure {
     AppendFailure::with_message(ErrorCode::POLICY_VIOLATION, message)
 }
 
-/// Appends the batches once the store has capacity. Resolves when all in-sync replicas have them.
+/// Appends the batches once the store has capacity. When all in-sync replicas have them, advances the log
+/// start offset with `delete_records` if the copy requests that.
 pub fn copy<
     H: AppendHost,
     F: AsyncFnOnce(&Rc<H>, &storage::PartitionLog<H::Disk>, Offset) -> Result<Offset, ErrorCode>,

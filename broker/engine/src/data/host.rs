@@ -21,7 +21,7 @@ pub trait AppendHost: Host {
     /// The appends that wait for capacity in the store.
     fn append_queue(&self) -> &AppendQueue<Self>;
 
-    /// The batches that this broker's logs have rejected.
+    /// Recent retriable rejections of idempotent batches by this broker's logs.
     fn append_rejections(&self) -> &Rejections;
 
     /// This shard's current metadata image. Do not hold it across an `await`.

@@ -8,9 +8,9 @@
 //! - [`read`]: the reads of one fetch request, and the wait for data; [`sessions`]: fetch sessions (KIP-227);
 //! - [`conversion`]: conversion from and to the message formats before Kafka 0.11.
 //!
-//! Small batches are copied twice in memory: from the receive buffer to the journal's buffer, and from there
-//! to the segment's. Batches of 256 KiB or more are copied once, to the segment's buffer. A fetch copies only
-//! slices smaller than 1 KiB.
+//! Small batches are normally copied twice in memory: from the receive buffer to the journal's buffer, and
+//! from there to the segment's. Batches of 256 KiB or more are copied once, to the segment's buffer. A fetch
+//! copies only slices smaller than 1 KiB.
 
 pub mod append;
 pub mod append_queue;

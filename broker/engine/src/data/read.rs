@@ -310,7 +310,7 @@ impl<D: Disk> ResolvedRead<D> {
         log.available_bytes(from, isolation.end(&offsets), self.read.max_bytes.max(1)).ok()
     }
 
-    /// Whether the partition has readable data that is only on disk.
+    /// Whether the partition has readable data that is not in memory.
     fn is_cold(&self, isolation: Isolation) -> bool {
         self.log.as_ref().is_some_and(|log| !log.is_in_memory(Offset(self.read.fetch_offset)))
             && self.available_bytes(isolation).is_some_and(|bytes| bytes > 0)
@@ -361,7 +361,8 @@ impl<D: Disk> ResolvedRead<D> {
         is_replicated && shard.replicas().get(&self.read.id).is_some_and(|replica| replica.is_stale_leader())
     }
 
-    /// Whether the leader epoch has changed since the request was routed.
+    /// Whether the partition is replicated, and was deleted or has changed its leader epoch since the request
+    /// was routed.
     fn is_outdated(&self, shard: &impl DataHost<Disk = D>) -> bool {
         let is_replicated = self.log.as_ref().is_some_and(PartitionLog::is_replicated);
         is_replicated && {

@@ -65,8 +65,8 @@ impl Moves {
     }
 }
 
-/// Starts moving a replica of this shard to the directory at `target`, replacing any ongoing move. If
-/// `target` is its current directory, only cancels that move.
+/// Starts moving a replica of this shard to the directory at `target`, replacing any ongoing move to another
+/// directory. If `target` is its current directory, only cancels that move.
 pub async fn request<H: LogsHost + ControllerHost>(
     shard: Rc<H>,
     id: TopicIdPartition,

@@ -18,7 +18,8 @@ const FIRST_DELAY: Duration = Duration::from_secs(600);
 /// The bytes charged to the rate limit for opening a segment.
 const SEGMENT_COST_BYTES: usize = 16 << 10;
 
-/// Runs until the shard closes.
+/// Verifies all segments immediately if recovery requires it, and then periodically until the shard closes,
+/// unless the scrub rate is 0.
 #[expect(clippy::disallowed_methods, reason = "the simulator calls `pass` directly")]
 pub async fn run<H: LogsHost>(shard: Rc<H>) {
     if shard.store().needs_scrub() {

@@ -39,9 +39,9 @@ pub struct BrokerInfo {
     pub budgets: Budgets,
     /// The sessions of share consumers.
     pub share_sessions: ShareSessions,
-    /// The batches that logs have rejected.
+    /// Recent retriable rejections of idempotent batches by logs.
     pub append_rejections: Rejections,
-    /// The batches that could not be routed to a log.
+    /// Like `append_rejections`, for batches that could not be routed to a log.
     pub routing_rejections: Rejections,
     /// The event loop that the shards try first.
     pub event_loop: EventLoopKind,
