@@ -64,7 +64,7 @@ pub enum RemoteError {
     /// This broker has no bucket.
     #[error("remote_url is not set")]
     NoBucket,
-    /// The manifest has not been loaded yet.
+    /// The manifest, or a chunk's footer, has not been loaded yet.
     #[error("waiting for the catalog of tiered storage")]
     NoManifest,
 }

@@ -24,7 +24,7 @@ pub enum FormatError {
     /// The document was written by a later release.
     #[error("format version {0} needs a newer broker")]
     Version(u16),
-    /// The checksum is valid, but the content is not the expected document.
+    /// The object has an unexpected size, or its checksum is valid but it is not the expected document.
     #[error("unexpected content")]
     Content,
 }

@@ -24,7 +24,7 @@
 //! | `fill` | writing into a hole |
 //! | `offline` | [`SegmentFile`], for tools |
 //!
-//! `store::retain` and `store::drain` decide when files are retained and drained.
+//! `store::write::retain` and `store::write::drain` decide when files are retained and drained.
 
 mod blocks;
 mod directory;

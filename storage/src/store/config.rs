@@ -84,7 +84,8 @@ pub struct StoreConfig {
     pub durability: Durability,
     /// The size limit of the tail cache.
     pub cache_bytes: usize,
-    /// Appends are rejected while the file system has less free space than this.
+    /// Appends are rejected while the file system has less free space than this, except those that may use
+    /// the reserve.
     pub low_space_bytes: u64,
     /// Batches of at least this size are written directly to their segment where possible. The journal then
     /// holds only a reference.

@@ -18,7 +18,7 @@ use tokio::sync::Semaphore;
 /// The bytes of background reads, and of writes, that one shard may have in flight during commits when the
 /// window has size 1.
 pub(super) const WINDOW_BYTES_MIN: usize = 256 << 10;
-/// The maximum bytes of background I/O that one shard has in flight, which is enough to saturate a disk.
+/// The maximum bytes of background reads that one shard has in flight, which is enough to saturate a disk.
 pub(super) const WINDOW_BYTES_MAX: usize = 4 << 20;
 
 /// The limits of one disk.
@@ -39,7 +39,8 @@ pub struct Device {
     pub(super) waiters: Arc<()>,
     /// The commits that each shard may have in flight.
     commits: Arc<Window>,
-    /// An operation takes one permit per byte, divided by the size of `window`.
+    /// An operation takes one permit per byte, divided by the size of `window` and capped at
+    /// `WINDOW_BYTES_MIN`.
     pub(super) reads: Semaphore,
     pub(super) writes: Semaphore,
     /// One permit per flusher round that syncs many logs.

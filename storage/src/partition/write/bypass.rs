@@ -1,5 +1,6 @@
 //! The journal bypass, which writes large batches only once, directly to their segment.
-//! [`store::large_batches`](crate::store::write::large_batches) describes the interaction with the journal.
+//! [`store::write::large_batches`](crate::store::write::large_batches) describes the interaction with the
+//! journal.
 
 use super::flush::{WRITE_BYTES, WriteMode, WriteStep};
 use super::large_batch::{Bypass, LargeBatchEnd, PlannedPosition};

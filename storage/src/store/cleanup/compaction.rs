@@ -12,7 +12,8 @@ use crate::wake::yield_now;
 use std::rc::Rc;
 
 impl<D: Disk> ShardStore<D> {
-    /// Compacts the dirtiest eligible log, or returns `None` if no log is due. Calls must not overlap.
+    /// Compacts the dirtiest eligible log. Returns `None` if no log is due, or the pass did not complete.
+    /// Calls must not overlap.
     ///
     /// Returns early when the store is closed. Dropping the future is like a crash: nothing is lost.
     ///
