@@ -68,7 +68,7 @@ pub(super) fn assignment_bytes(partitions: usize) -> usize {
 /// A category of state with its own limit, so that old offsets cannot prevent consumers from joining.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Pool {
-    /// Groups, their topologies and their committed offsets.
+    /// Groups, their topologies, their committed offsets and the state of their share partitions.
     Offsets,
     /// Offsets of open transactions.
     PendingOffsets,
@@ -139,7 +139,7 @@ impl GroupMemory {
         GroupMemory { shard_bytes, pools: Default::default() }
     }
 
-    /// The size above which a pool rejects new items.
+    /// The size above which a pool rejects new items, unless they fit in the principal's reserve.
     pub fn limit_bytes(&self, pool: Pool) -> usize {
         match pool {
             Pool::Offsets => self.shard_bytes / 8,

@@ -81,7 +81,7 @@ impl<'a> Draft<'a> {
         Draft { env, group_id, builder: GroupRecordBuilder { group_id }, group, records: Vec::new() }
     }
 
-    /// The group with all records so far applied.
+    /// The group with the records so far applied, except that of `reconcile`, which is the last step.
     pub(crate) fn group(&self) -> &ConsumerGroup {
         &self.group
     }

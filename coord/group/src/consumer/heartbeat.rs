@@ -101,8 +101,8 @@ pub(super) fn check_capacity(
     Ok(())
 }
 
-/// Fences a request with the wrong member epoch. The previous epoch is accepted if the member owns only
-/// assigned partitions, because the response with the new epoch may have been lost.
+/// Fences a request with the wrong member epoch, unless it is a join. The previous epoch is accepted if the
+/// member owns only assigned partitions, because the response with the new epoch may have been lost.
 fn check_epoch(member: &Member, epoch: i32, owned: Option<&Partitions>) -> Result<(), GroupError> {
     let current = &member.current;
     let missed_response = || {

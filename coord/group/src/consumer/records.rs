@@ -141,7 +141,7 @@ impl GroupRecordBuilder<'_> {
         records
     }
 
-    /// The records that create the group from scratch.
+    /// The records that create the group from scratch, without its resolved regular expressions.
     pub(crate) fn snapshot(&self, group: &ConsumerGroup) -> Vec<GroupRecord<'static>> {
         let mut records: Vec<_> = group.members.iter().map(|(id, member)| self.member(id, member)).collect();
         records.push(self.epoch(group.group_epoch, group.metadata_hash));

@@ -180,8 +180,8 @@ impl GroupCoordinator {
         ))
     }
 
-    /// Bumps the group epoch if the member or the topics have changed. Returns the target assignment and the
-    /// member's next heartbeat interval in ms.
+    /// Bumps the group epoch if the group has no target assignment, the member is new, or its subscription or
+    /// the topics have changed. Returns the target assignment and the member's next heartbeat interval in ms.
     fn share_target(
         &self,
         group_id: &str,

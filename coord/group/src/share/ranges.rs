@@ -96,7 +96,7 @@ impl<T: Copy + Default + PartialEq> Ranges<T> {
         self.runs.partition_point(|(end, _)| *end <= offset)
     }
 
-    /// Ensures that a run starts at `offset`, and returns its index.
+    /// Splits the run that spans `offset`, if any. Returns the number of runs below `offset`.
     fn split(&mut self, offset: i64) -> usize {
         let index = self.position(offset);
         let begin = index.checked_sub(1).map_or(self.start, |before| self.runs[before].0);
