@@ -28,10 +28,10 @@ pub(crate) fn whole_seconds(time: WallClockMs) -> u32 {
     u32::try_from(time.0.max(0).unsigned_abs().div_ceil(1000)).unwrap_or(u32::MAX)
 }
 
-/// The flag in [`TailBatch::location`] for a batch that has its own buffer.
+/// The flag in [`TailBatch::location`] for a batch that bypassed the journal.
 const OWN_BUFFER: u32 = 1 << 31;
 
-/// Encodes the location of a batch in the `number`-th large batch buffer of its commit.
+/// Encodes the location of the `number`-th bypassed batch of a commit.
 pub(crate) fn own_buffer_location(number: usize) -> u32 {
     OWN_BUFFER | number as u32
 }
@@ -42,7 +42,7 @@ pub(crate) fn own_buffer_number(location: u32) -> Option<usize> {
 }
 
 impl TailBatch {
-    /// Whether the batch bypassed the journal, and therefore has its own buffer.
+    /// Whether the batch bypassed the journal, and is therefore not in its commit's buffer.
     pub(crate) fn has_own_buffer(&self) -> bool {
         own_buffer_number(self.location).is_some()
     }

@@ -194,7 +194,7 @@ impl<D: Disk> LogMove<D> {
         Ok(total)
     }
 
-    /// The files that belong to the log: its segments, their indexes, and records that were quarantined.
+    /// The files that belong to the log: its segments, their indexes, and the `*.damaged` files.
     async fn files(&self) -> Result<BTreeMap<String, FileState>, MoveError> {
         let log = &self.log.inner;
         if !self.log.is_movable() {

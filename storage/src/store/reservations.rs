@@ -32,8 +32,8 @@ const EXCESS_DIVISOR: u64 = 3;
 /// Spare files are kept only up to the unused space divided by this value, which leaves space for
 /// preallocation.
 const SPARE_DIVISOR: u64 = 5;
-/// The preallocation steps of all logs add up to the unused space divided by this value. A log holds at most
-/// two steps.
+/// The preallocation steps of all logs add up to at most the unused space divided by this value, except that
+/// a step has a minimum size. A log holds at most two steps.
 const STEPS_DIVISOR: u64 = 16;
 const STEP_BYTES_MIN: u64 = 1 << 20;
 /// A reservation is idle if its log has used at most 1/[`PROGRESS_DIVISOR`] of it in this time.

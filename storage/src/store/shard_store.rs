@@ -493,8 +493,7 @@ impl<D: Disk> ShardStore<D> {
         Ok(self.shared.expire_spares().await?)
     }
 
-    /// Flushes all durable batches to synced segments. For tests and tools; the flusher does so automatically
-    /// when needed.
+    /// Flushes all durable batches to synced segments, without waiting for the flusher's next round.
     ///
     /// # Errors
     /// As in the flusher, any error other than a full disk is fatal.

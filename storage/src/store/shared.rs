@@ -117,7 +117,7 @@ pub(crate) struct Shared<D: Disk> {
     /// All logs by index. Indexes are never reused, so a deleted log leaves a `None`.
     pub logs: RefCell<Vec<Option<Rc<LogInner<D>>>>>,
     pub by_id: RefCell<AHashMap<TopicIdPartition, LogIndex>>,
-    /// Logs with batches that are not in segments, each once.
+    /// Logs with changes that are not checkpointed, each once.
     pub dirty: RefCell<DirtyLogs>,
     /// The newest commit whose bytes are final: its batches can be read.
     pub frozen_commit: Cell<u64>,

@@ -8,7 +8,7 @@ pub struct UnstablePartition {
     pub id: TopicIdPartition,
     /// The start of the oldest open transaction, in milliseconds since the Unix epoch: the time at which its
     /// first batch was appended here or, if it was already open at startup, the timestamp of its last batch
-    /// before startup. `None` if every transaction has a marker that is about to be committed.
+    /// before startup. `None` if that batch has no timestamp, or every transaction already has a marker.
     pub open_since_ms: Option<i64>,
     /// The high watermark minus the last stable offset.
     pub last_stable_offset_lag: i64,
