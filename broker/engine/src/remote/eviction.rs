@@ -1,7 +1,7 @@
 //! Evicts the local records of a tiered log immediately after verifying their chunks.
 //!
 //! Verification always reads a chunk's footer, which proves that the object exists, is complete and is the
-//! expected one. It also reads the records if the scrub rate allows.
+//! expected one. It also reads the records if the chunk is suspected of damage, or if the scrub rate allows.
 
 use std::ops::Range;
 use std::rc::Rc;
@@ -96,8 +96,8 @@ fn retry_later<H: RemoteHost>(host: &H, writer: &ManifestWriter<H::Disk>, error:
         .set(host.now_ms() + report_failure(host, writer.log.id(), &partition_name(&writer.log), error));
 }
 
-/// Reports a failed verification to the health check, unless a failover explains it. Returns the backoff in
-/// ms.
+/// Reports a failed verification to the health check if the cause is in the bucket. Other errors are expected
+/// during a failover. Returns the backoff in ms.
 pub(super) fn report_failure(
     host: &impl RemoteHost,
     id: TopicIdPartition,
@@ -122,7 +122,8 @@ async fn verify_local<H: RemoteHost>(
     verify_range(host, log, &*log.manifest().ok_or(TieringError::Outdated)?, offsets).await
 }
 
-/// Verifies the chunks that overlap `offsets`. Returns the end offset of the last one.
+/// Verifies the chunks that overlap `offsets`. Returns the end offset of the last one, or `offsets.end` if
+/// that is higher.
 pub(super) async fn verify_range<H: RemoteHost>(
     host: &Rc<H>,
     log: &PartitionLog<H::Disk>,
@@ -167,7 +168,8 @@ pub(super) async fn verify_range<H: RemoteHost>(
     Ok(end)
 }
 
-/// Verifies a chunk from `start` on, before the other copy of its records is deleted.
+/// Verifies a chunk from `start` on, before the other copy of its records is deleted. Without `must_read`,
+/// reads only the footer if the scrub rate is exhausted.
 pub(super) async fn verify_chunk(
     host: &impl RemoteHost,
     id: TopicIdPartition,

@@ -96,7 +96,7 @@ impl DamageState {
     }
 }
 
-/// Returns whether this or an earlier leader has marked the chunk as suspect.
+/// Returns whether the chunk is a suspect, on this leader or according to a damage marker in the bucket.
 pub(super) async fn is_suspect<H: RemoteHost>(
     host: &H,
     writer: &ManifestWriter<H::Disk>,

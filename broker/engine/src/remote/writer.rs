@@ -78,7 +78,7 @@ impl<D: Disk> ManifestWriter<D> {
         (self.log.leadership_epoch() == Some(self.epoch)).then_some(()).ok_or(TieringError::Outdated)
     }
 
-    /// Returns whether the log may have lost its tail and has no other replica.
+    /// Returns whether the log may have lost its newest records and has no other replica.
     pub(crate) fn has_lost_tail(&self) -> bool {
         self.log.damage().is_incomplete && !self.log.is_replicated()
     }

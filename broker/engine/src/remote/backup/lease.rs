@@ -21,7 +21,7 @@ const RANDOM_BITS: u32 = 24;
 /// disks may be a copy of a cluster that is still running.
 const MARGIN_TICKS: i64 = 10;
 /// The number of consecutive failures that are not reported, because a failover or a single bad request can
-/// cause them.
+/// cause them. Does not apply to a loss of ownership.
 const TOLERATED_FAILURES: u32 = 4;
 
 fn next_epoch(epoch: u64, random: u64) -> u64 {

@@ -32,7 +32,8 @@ const LOGGER: &str = "broker::remote";
 /// The initial time limit for pausing the coordinators. Doubles with each retry, up to
 /// `ATTEMPTS_BEFORE_PARTIAL` times.
 const PAUSE_MS: u32 = 100;
-/// The number of failed attempts after which a partial point is accepted.
+/// The number of failed attempts after which a partial point is accepted, unless the newest complete point is
+/// another owner's.
 pub(super) const ATTEMPTS_BEFORE_PARTIAL: u32 = 4;
 /// The number of expired points that must accumulate before they are deleted.
 const EXPIRED_POINTS_BATCH: usize = 4;

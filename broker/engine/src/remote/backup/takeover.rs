@@ -50,7 +50,8 @@ pub(super) async fn write_cluster_info(
     backup_store.put_cluster_info(owner, &info, now_ms).await
 }
 
-/// Fails if the cluster that wrote the backup's newest point may still be running.
+/// Fails if the cluster that wrote the backup's newest point may still be running, because that point is less
+/// than two intervals old.
 pub(super) fn check_stopped(
     host: &impl RemoteHost,
     newest: &ChosenPoint,

@@ -63,7 +63,8 @@ pub struct Verification {
 pub(super) enum Depth<'a> {
     /// Checks that the objects exist with the expected sizes, and that indexes and pages are intact.
     Listing,
-    /// Also reads the records. A set of chunks, if given, restricts the reads to those chunks.
+    /// Also reads the records of chunks and packs. If a set of chunks is given, reads only those, and no
+    /// packs.
     Contents(&'a Progress, Option<&'a BTreeSet<ObjectId>>),
 }
 
