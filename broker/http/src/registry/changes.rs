@@ -22,7 +22,7 @@ impl Call<'_> {
             (response, records) = decide(state)?;
             Ok(records)
         };
-        self.admin.schemas.write(&mut decide).await?;
+        self.admin.schemas.write(self.caller, &mut decide).await?;
         Ok(response)
     }
 

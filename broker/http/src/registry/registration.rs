@@ -388,7 +388,7 @@ impl Call<'_> {
             registered = Some(version);
             Ok(records)
         };
-        self.admin.schemas.write(&mut decide).await?;
+        self.admin.schemas.write(self.caller, &mut decide).await?;
         Ok(registered)
     }
 

@@ -12,6 +12,7 @@ use broker_runtime::clock::wall_clock_ms;
 use broker_runtime::mesh::MeshHandle;
 use broker_server::api::exchange_schema_log;
 use broker_server::shard::Shard;
+use coord::security::{Operation, ResourceType};
 use futures::FutureExt;
 use futures::future::{Either, LocalBoxFuture, join, select};
 use protocol::ErrorCode;
@@ -21,6 +22,7 @@ use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
 use super::pool::Pool;
+use crate::access::Caller;
 
 const LOGGER: &str = "broker::admin::server";
 const TIMEOUT: Duration = Duration::from_secs(5);
@@ -208,15 +210,19 @@ impl SchemaStore {
 
     /// Commits the records of a decision, which is retried if another node has written first. The copy must
     /// be current.
-    pub fn write<'a>(&'a self, decide: &'a mut Decision<'a>) -> LocalBoxFuture<'a, Result<(), Error>> {
+    pub fn write<'a>(
+        &'a self,
+        caller: &'a Caller,
+        decide: &'a mut Decision<'a>,
+    ) -> LocalBoxFuture<'a, Result<(), Error>> {
         let timed_out =
             |_| Err(self.unavailable(Code::Timeout, "The change timed out, and may still take effect"));
-        timeout(TIMEOUT, self.commit(decide))
+        timeout(TIMEOUT, self.commit(caller, decide))
             .map(move |outcome| outcome.unwrap_or_else(timed_out))
             .boxed_local()
     }
 
-    async fn commit(&self, decide: &mut Decision<'_>) -> Result<(), Error> {
+    async fn commit(&self, caller: &Caller, decide: &mut Decision<'_>) -> Result<(), Error> {
         let mut proven_at = match self.proven_at.try_lock() {
             Ok(proven_at) => proven_at,
             // A no-op change does not wait behind a write that cannot be committed.
@@ -228,7 +234,9 @@ impl SchemaStore {
             // Holds one guard, so that the request has the offset of the state that the decision used.
             let request = {
                 let replica = self.replica();
-                match decide(&replica.state).and_then(|records| self.within_limit(&replica.state, records)) {
+                match decide(&replica.state)
+                    .and_then(|records| self.within_limit(caller, &replica.state, records))
+                {
                     Ok(records) if records.is_empty() => return Ok(()),
                     // A delete whose response was lost.
                     Err(error) if is_in_doubt && error.code.status() == 404 => return Ok(()),
@@ -257,8 +265,21 @@ impl SchemaStore {
         Ok(outcome)
     }
 
-    fn within_limit(&self, state: &State, records: Vec<Record>) -> Result<Vec<Record>, Error> {
-        let Err(overflow) = state.check_capacity(&records, self.memory_bytes_max) else { return Ok(records) };
+    fn within_limit(
+        &self,
+        caller: &Caller,
+        state: &State,
+        records: Vec<Record>,
+    ) -> Result<Vec<Record>, Error> {
+        // An administrator acts for all users, as in an import.
+        let has_share = !caller.may_on_cluster(Operation::Alter);
+        let is_user_topic = |topic: &str| {
+            let may = |operation| caller.may(operation, ResourceType::Topic, topic);
+            has_share && (may(Operation::Write) || may(Operation::AlterConfigs))
+        };
+        let Err(overflow) = state.check_capacity(&records, self.memory_bytes_max, &is_user_topic) else {
+            return Ok(records);
+        };
         // The caller may not be allowed to see these names.
         broker_log::warn!(
             largest_subjects = ?state.largest_scopes(LOGGED_SUBJECTS),
@@ -270,6 +291,9 @@ impl SchemaStore {
                 return Err(Code::TooLarge.with_message(message));
             }
             Overflow::Registry => "The registry is full".to_owned(),
+            Overflow::User => {
+                "The subjects that this user may change have used their share of the registry".to_owned()
+            }
             Overflow::Topic(topic) => {
                 format!("The subjects of topic '{topic}' have used their share of the registry")
             }

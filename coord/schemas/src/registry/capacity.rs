@@ -1,4 +1,4 @@
-//! The registry's memory limit, and its division among topics, which are the unit of authorization.
+//! The registry's memory limit, and its division among topics, which are the unit of authorization, and users.
 
 use std::collections::BTreeMap;
 
@@ -20,13 +20,23 @@ pub enum Overflow {
     Registry,
     /// The share of this topic's subjects, in all contexts.
     Topic(String),
+    /// The share of all the topics whose subjects the user may change.
+    User,
     /// The memory allowed for the names of all contexts that have ever existed.
     Contexts,
 }
 
 impl State {
     /// Checks that `records` fit into `capacity` bytes. Changes that need no more memory always do.
-    pub fn check_capacity(&self, records: &[Record], capacity: usize) -> Result<(), Overflow> {
+    ///
+    /// The topics that `is_user_topic` accepts have one share together. Otherwise a user with a prefixed ACL
+    /// could take another share for each new name.
+    pub fn check_capacity(
+        &self,
+        records: &[Record],
+        capacity: usize,
+        is_user_topic: &dyn Fn(&str) -> bool,
+    ) -> Result<(), Overflow> {
         let Ok(growth @ 1..) =
             usize::try_from(records.iter().map(|record| self.growth(record)).sum::<isize>())
         else {
@@ -53,13 +63,19 @@ impl State {
                 *growing.entry(topic).or_default() += growth;
             }
         }
+        let mut user_bytes: usize =
+            growing.iter().filter(|(topic, _)| is_user_topic(topic)).map(|(_, bytes)| *bytes as usize).sum();
         for (scope, bytes) in self.scopes() {
+            if is_user_topic(topic_of(scope)) {
+                user_bytes += bytes;
+            }
             if let Some(held) = growing.get_mut(topic_of(scope)) {
                 *held += bytes as isize;
             }
         }
         match growing.into_iter().find(|(_, held)| *held as usize > share) {
             Some((topic, _)) => Err(Overflow::Topic(topic.to_owned())),
+            None if user_bytes > share => Err(Overflow::User),
             None => Ok(()),
         }
     }

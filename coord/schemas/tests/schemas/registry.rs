@@ -122,7 +122,7 @@ fn each_topic_leaves_a_quarter_of_the_capacity_to_the_next() {
     let mut fill = |subject: &str| loop {
         number += 1;
         let (_, records) = state.register(subject, &schema(number), Placement::default()).unwrap();
-        match state.check_capacity(&records, CAPACITY) {
+        match state.check_capacity(&records, CAPACITY, &|_| false) {
             Ok(()) => records.into_iter().for_each(|record| state.replay(record)),
             Err(overflow) => break (overflow, (100 * state.memory_bytes()).div_ceil(CAPACITY)),
         }
@@ -133,9 +133,26 @@ fn each_topic_leaves_a_quarter_of_the_capacity_to_the_next() {
     let largest: Vec<_> = state.largest_scopes(2).into_iter().map(|(subject, _)| subject).collect();
     assert_eq!(largest, ["a-value", "b-value"]);
     let (_, records) = state.register("c", &schema(0), Placement::default()).unwrap();
-    assert_eq!(state.check_capacity(&records, CAPACITY), Ok(()));
-    assert_eq!(state.check_capacity(&records, CAPACITY / 2), Err(Overflow::Registry));
-    assert_eq!(state.check_capacity(&[Record::Remove("a-value".to_owned(), 1)], 0), Ok(()));
+    assert_eq!(state.check_capacity(&records, CAPACITY, &|_| false), Ok(()));
+    assert_eq!(state.check_capacity(&records, CAPACITY / 2, &|_| false), Err(Overflow::Registry));
+    assert_eq!(state.check_capacity(&[Record::Remove("a-value".to_owned(), 1)], 0, &|_| false), Ok(()));
+}
+
+#[test]
+fn the_topics_of_one_user_have_one_share_together() {
+    const CAPACITY: usize = 1 << 20;
+    let (mut state, mut number) = (State::default(), 0);
+    let mut fill = |prefix: &str| loop {
+        number += 1;
+        let subject = format!("{prefix}{number}-value");
+        let (_, records) = state.register(&subject, &schema(number), Placement::default()).unwrap();
+        match state.check_capacity(&records, CAPACITY, &|topic| topic.starts_with(prefix)) {
+            Ok(()) => records.into_iter().for_each(|record| state.replay(record)),
+            Err(overflow) => break (overflow, (100 * state.memory_bytes()).div_ceil(CAPACITY)),
+        }
+    };
+    assert_eq!(fill("a"), (Overflow::User, 75));
+    assert_eq!(fill("b"), (Overflow::User, 94));
 }
 
 #[test]
@@ -144,7 +161,7 @@ fn deleted_contexts_cannot_fill_the_registry() {
     let mut state = State::default();
     let mut register_and_delete = |subject: String| {
         let (version, mut records) = state.register(&subject, &schema(0), Placement::default()).unwrap();
-        state.check_capacity(&records, CAPACITY)?;
+        state.check_capacity(&records, CAPACITY, &|_| false)?;
         records.push(Record::Remove(subject, version.number));
         records.into_iter().for_each(|record| state.replay(record));
         Ok(())
