@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
 
 use broker_runtime::memory::{resident_bytes, trim};
 
-use super::MEMORY;
+use super::{MEMORY, workers};
 
 /// The growth in budget usage that triggers a check.
 const STEP_BYTES: usize = 8 << 20;
@@ -17,8 +17,8 @@ pub(super) static NODE_BYTES: AtomicU64 = AtomicU64::new(u64::MAX);
 /// The lowest usage since the last check.
 static LOWEST_BYTES: AtomicUsize = AtomicUsize::new(0);
 
-/// Trims the heap if the process would exceed `memory`. Call it after charging `bytes` and before allocating
-/// them.
+/// Trims the heap if the process and its workers would exceed `memory`. Call it after charging `bytes` and
+/// before allocating them.
 pub(super) fn prepare(bytes: usize) {
     let used = MEMORY.usage().used;
     let before = used.saturating_sub(bytes);
@@ -26,7 +26,7 @@ pub(super) fn prepare(bytes: usize) {
         return;
     }
     LOWEST_BYTES.store(used, Relaxed);
-    if resident_bytes() + (bytes + STEP_BYTES) as u64 > NODE_BYTES.load(Relaxed) {
+    if resident_bytes() + workers::reserved_bytes() + (bytes + STEP_BYTES) as u64 > NODE_BYTES.load(Relaxed) {
         trim();
     }
 }

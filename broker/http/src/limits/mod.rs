@@ -1,7 +1,7 @@
 //! The resources that HTTP clients share, documented in `docs/http-limits.md`.
 //!
 //! - `tenant`: the users of a resource; `pool`: divides one resource among tenants; `heap`: keeps the process
-//!   within `memory`;
+//!   within `memory`; `workers`: the memory of the worker processes;
 //! - `account`: the resources held by the current connection; `connections`: eviction of idle connections.
 //!
 //! Memory that is kept across an `await`, or that waits for a socket, is charged to [`MEMORY`]. Other memory
@@ -12,6 +12,7 @@ pub(crate) mod connections;
 mod heap;
 mod pool;
 mod tenant;
+pub(crate) mod workers;
 
 pub use pool::{FairPool, LimitError, Share, Usage};
 pub use tenant::Tenant;
@@ -52,10 +53,13 @@ pub(crate) static VALIDATIONS: FairPool = FairPool::permits("validations", 8);
 pub(crate) static SCHEMA_WORKERS: FairPool = FairPool::permits("schema-workers", 2);
 /// The processes that encode and validate records.
 pub(crate) static RECORD_WORKERS: FairPool = FairPool::permits("record-workers", 2);
+/// The process for the jobs that exceed the heap limit of the others.
+pub(crate) static LARGE_WORKER: FairPool = FairPool::permits("large-worker", 1);
 
 /// All pools that can reject a client.
 pub fn pools() -> impl Iterator<Item = &'static FairPool> {
-    let others = [&MEMORY, &FETCHES, &READERS, &LOGINS, &VALIDATIONS, &SCHEMA_WORKERS, &RECORD_WORKERS];
+    let others =
+        [&MEMORY, &FETCHES, &READERS, &LOGINS, &VALIDATIONS, &SCHEMA_WORKERS, &RECORD_WORKERS, &LARGE_WORKER];
     CONNECTIONS.iter().chain(&REQUESTS).chain(others)
 }
 
@@ -68,7 +72,9 @@ pub(crate) fn set_memory(node_bytes: u64) {
 
 /// The memory that the record cache leaves to HTTP.
 pub(crate) fn used_bytes() -> usize {
-    MEMORY.usage().used + CONNECTION_BYTES * CONNECTIONS.iter().map(|pool| pool.usage().used).sum::<usize>()
+    MEMORY.usage().used
+        + workers::reserved_bytes() as usize
+        + CONNECTION_BYTES * CONNECTIONS.iter().map(|pool| pool.usage().used).sum::<usize>()
 }
 
 /// The limit for one batch, one record as JSON, or the decoded records of a page. A reader holds all three at

@@ -1,6 +1,7 @@
 //! The messages between the broker and a worker.
 //!
 //! ```text
+//! stdin    := heap limit in bytes u64 | request*
 //! message  := count u32 | (length u32 | part)*
 //! request  := parts: operation as JSON, source as JSON, inputs
 //! response := one part for each input: its output and byte 0, or an error message and byte 1
@@ -15,8 +16,6 @@ use serde::{Deserialize, Serialize};
 
 /// The CPU time per job after which a worker is killed. Unoptimized code needs longer.
 pub(crate) const CPU_TIME_MAX: Duration = Duration::from_secs(if cfg!(debug_assertions) { 6 } else { 3 });
-/// A worker's limit for its heap.
-pub(crate) const MEMORY_BYTES_MAX: u64 = 256 << 20;
 
 /// The operation that a worker applies to a schema and each input.
 #[derive(Debug, Clone, Serialize, Deserialize)]

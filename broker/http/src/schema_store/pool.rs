@@ -1,27 +1,33 @@
 //! Starts workers on demand and hands them jobs.
+//!
+//! A job that exceeds the heap limit of an ordinary worker is repeated on the one large worker.
 
-use std::io::{self, BufReader};
+use std::collections::BTreeMap;
+use std::io::{self, BufReader, Write};
 use std::os::unix::process::{CommandExt, ExitStatusExt};
 use std::process::{Child, Command, Stdio};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
+use ahash::RandomState;
 use schemas::registry::{Code, Error};
 use schemas::{SchemaError, Source};
 
-use super::job::{self, CPU_TIME_MAX, MEMORY_BYTES_MAX, Operation, Output};
+use super::job::{self, CPU_TIME_MAX, Operation, Output};
 use super::worker::OUTPUT_BYTES_MAX;
-use crate::limits::{self, FairPool, LimitError, account};
+use crate::limits::workers::{self, Reservation};
+use crate::limits::{self, FairPool, LimitError, Share, account};
 
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 
 struct Worker {
     process: Child,
     last_used: Instant,
+    _memory: Reservation,
 }
 
 impl Worker {
-    fn start() -> io::Result<Worker> {
+    fn start(heap_bytes: u64) -> io::Result<Worker> {
         // This path still names the running program after an upgrade has replaced its file.
         let mut command = Command::new("/proc/self/exe");
         command
@@ -30,7 +36,9 @@ impl Worker {
             .env_clear()
             .envs(std::env::vars_os().filter(|(name, _)| name == "LD_LIBRARY_PATH"));
         let process = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::null()).spawn()?;
-        Ok(Worker { process, last_used: Instant::now() })
+        let mut worker = Worker { process, last_used: Instant::now(), _memory: Reservation::new(heap_bytes) };
+        worker.process.stdin.as_mut().expect("it is piped").write_all(&heap_bytes.to_be_bytes())?;
+        Ok(worker)
     }
 
     fn exchange(&mut self, request: &[Vec<u8>]) -> io::Result<Vec<Vec<u8>>> {
@@ -46,10 +54,31 @@ impl Drop for Worker {
     }
 }
 
-#[derive(Clone)]
-pub(crate) struct Pool {
-    idle: Arc<Mutex<Vec<Worker>>>,
+struct Job {
+    request: Vec<Vec<u8>>,
+    _memory: Option<Share>,
+}
+
+enum Outcome {
+    Finished(Vec<Output>),
+    /// A new worker ran out of heap or stack, or panicked.
+    Crashed,
+}
+
+/// Interchangeable workers. There are never more than `running` has permits.
+struct WorkerGroup {
+    idle: Mutex<Vec<Worker>>,
     running: &'static FairPool,
+    heap_bytes: u64,
+}
+
+pub(crate) struct Pool {
+    ordinary: Arc<WorkerGroup>,
+    large: Arc<WorkerGroup>,
+    /// When a job last crashed an ordinary worker, by the hash of its schema. Further jobs with that schema
+    /// go directly to the large worker, which has it cached.
+    crashed_at: Mutex<BTreeMap<u64, Instant>>,
+    hasher: RandomState,
 }
 
 fn failed(error: impl std::fmt::Display) -> Error {
@@ -65,17 +94,29 @@ impl From<LimitError> for Error {
 }
 
 impl Pool {
-    pub(crate) fn new(running: &'static FairPool) -> Pool {
-        Pool { idle: Arc::default(), running }
+    /// The pools for schemas and for records, which share the large worker.
+    pub(crate) fn pair(node_bytes: u64) -> [Pool; 2] {
+        let group =
+            |running, heap_bytes| Arc::new(WorkerGroup { idle: Mutex::default(), running, heap_bytes });
+        let large = group(&limits::LARGE_WORKER, workers::large_heap_bytes(node_bytes));
+        [&limits::SCHEMA_WORKERS, &limits::RECORD_WORKERS].map(|running| Pool {
+            ordinary: group(running, workers::heap_bytes(node_bytes)),
+            large: Arc::clone(&large),
+            crashed_at: Mutex::default(),
+            hasher: RandomState::new(),
+        })
     }
 
-    fn idle(&self) -> MutexGuard<'_, Vec<Worker>> {
-        self.idle.lock().expect("a panic ends the process")
+    fn crashed_at(&self) -> MutexGuard<'_, BTreeMap<u64, Instant>> {
+        self.crashed_at.lock().expect("a panic ends the process")
     }
 
     /// Terminates the workers that have not been used recently.
     pub(crate) fn expire(&self) {
-        self.idle().retain(|worker| worker.last_used.elapsed() < IDLE_TIMEOUT);
+        for group in [&self.ordinary, &self.large] {
+            group.idle().retain(|worker| worker.last_used.elapsed() < IDLE_TIMEOUT);
+        }
+        self.crashed_at().retain(|_, time| time.elapsed() < IDLE_TIMEOUT);
     }
 
     /// Returns one output for each input. The outer error is transient, or means that the inputs are too
@@ -92,46 +133,70 @@ impl Pool {
         let bytes = request.iter().map(Vec::len).sum::<usize>() + request[1].len();
         let memory =
             (bytes > account::FREE_BYTES).then(|| account::take(bytes.min(2 * limits::item_bytes_max())));
-        let permit = (memory.transpose()?, self.running.wait(account::tenant(), 1).await?);
-        let (pool, is_decode) = (self.clone(), matches!(operation, Operation::Decode));
+        let (schema_hash, inputs) = (self.hasher.hash_one(&request[1]), request.len() - 2);
+        let job = Arc::new(Job { request, _memory: memory.transpose()? });
+        if !self.crashed_at().contains_key(&schema_hash) {
+            if let Outcome::Finished(outputs) = self.ordinary.run(&job).await? {
+                return Ok(outputs);
+            }
+            self.crashed_at().insert(schema_hash, Instant::now());
+        }
+        match self.large.run(&job).await? {
+            Outcome::Finished(outputs) => Ok(outputs),
+            // The caller retries with fewer records, so that one of them does not fail the others.
+            Outcome::Crashed if matches!(operation, Operation::Decode) && inputs > 1 => {
+                Err(Code::TooLarge.with_message("The records together need too much memory"))
+            }
+            Outcome::Crashed => {
+                let cause = format!(
+                    "it is malformed, too deeply nested, or needs more than {} MiB of memory (a third of the \
+                     setting memory, from 96 to 256 MiB)",
+                    self.large.heap_bytes >> 20
+                );
+                Ok(vec![Err(SchemaError::new(cause)); inputs])
+            }
+        }
+    }
+}
+
+impl WorkerGroup {
+    fn idle(&self) -> MutexGuard<'_, Vec<Worker>> {
+        self.idle.lock().expect("a panic ends the process")
+    }
+
+    async fn run(self: &Arc<Self>, job: &Arc<Job>) -> Result<Outcome, Error> {
+        let permit = self.running.wait(account::tenant(), 1).await?;
+        let (group, job) = (Arc::clone(self), Arc::clone(job));
         let finished = tokio::task::spawn_blocking(move || {
             let _permit = permit;
-            pool.run_blocking(&request, is_decode)
+            group.run_blocking(&job.request)
         });
         finished.await.map_err(failed)?
     }
 
-    fn run_blocking(&self, request: &[Vec<u8>], is_decode: bool) -> Result<Vec<Output>, Error> {
+    fn run_blocking(&self, request: &[Vec<u8>]) -> Result<Outcome, Error> {
         let (mut idle, inputs) = (self.idle().pop(), request.len() - 2);
         loop {
             let is_new = idle.is_none();
-            let mut worker = idle.take().map_or_else(Worker::start, Ok).map_err(failed)?;
+            let mut worker =
+                idle.take().map_or_else(|| Worker::start(self.heap_bytes), Ok).map_err(failed)?;
             if let Ok(parts) = worker.exchange(request) {
                 self.idle().push(worker);
                 if parts.len() < inputs {
                     return Err(Code::TooLarge
                         .with_message(format!("The records together exceed {OUTPUT_BYTES_MAX} bytes")));
                 }
-                return Ok(parts.into_iter().map(job::unpack).collect());
+                return Ok(Outcome::Finished(parts.into_iter().map(job::unpack).collect()));
             }
             let status = worker.process.wait().map_err(failed)?;
             let cause = match status.signal() {
                 Some(libc::SIGPROF) => format!("it takes more than {} s of CPU time", CPU_TIME_MAX.as_secs()),
                 // Earlier jobs may have used up its memory.
                 _ if !is_new => continue,
-                // The caller retries with fewer records, so that one of them does not fail the others.
-                Some(libc::SIGABRT | libc::SIGSEGV) if is_decode && inputs > 1 => {
-                    return Err(Code::TooLarge.with_message("The records together need too much memory"));
-                }
-                Some(libc::SIGABRT | libc::SIGSEGV) => {
-                    format!(
-                        "it is malformed, too deeply nested, or needs more than {} MiB of memory",
-                        MEMORY_BYTES_MAX >> 20
-                    )
-                }
+                Some(libc::SIGABRT | libc::SIGSEGV) => return Ok(Outcome::Crashed),
                 _ => return Err(failed(status)),
             };
-            return Ok(vec![Err(SchemaError::new(cause)); inputs]);
+            return Ok(Outcome::Finished(vec![Err(SchemaError::new(cause)); inputs]));
         }
     }
 }

@@ -82,12 +82,13 @@ pub struct SchemaStore {
 
 impl SchemaStore {
     pub(crate) fn new(broker: &BrokerInfo, shards: MeshHandle<Shard>) -> SchemaStore {
+        let node_bytes = broker.shard_memory_bytes * broker.shard_count() as u64;
+        let [schema_workers, record_workers] = Pool::pair(node_bytes);
         SchemaStore {
             shards,
             node_id: broker.config.node_id,
             is_clustered: broker.cluster.is_some(),
-            memory_bytes_max: (broker.shard_memory_bytes * broker.shard_count() as u64 / 8)
-                .min(MEMORY_BYTES_MAX) as usize,
+            memory_bytes_max: (node_bytes / 8).min(MEMORY_BYTES_MAX) as usize,
             replica: RwLock::default(),
             current_at: Default::default(),
             reading: Default::default(),
@@ -95,8 +96,8 @@ impl SchemaStore {
             last_error: Mutex::new(ErrorCode::REQUEST_TIMED_OUT),
             is_failing: AtomicBool::new(false),
             refreshed_at: Mutex::default(),
-            schema_workers: Pool::new(&crate::limits::SCHEMA_WORKERS),
-            record_workers: Pool::new(&crate::limits::RECORD_WORKERS),
+            schema_workers,
+            record_workers,
         }
     }
 

@@ -2,13 +2,13 @@
 //! process.
 
 use std::collections::BTreeMap;
-use std::io;
+use std::io::{self, Read};
 use std::rc::Rc;
 
 use protocol::crypto::sha256;
 use schemas::{ParsedSchema, RECORD_BYTES_MAX, SchemaError};
 
-use super::job::{self, CPU_TIME_MAX, Inspection, MEMORY_BYTES_MAX, Operation, Output};
+use super::job::{self, CPU_TIME_MAX, Inspection, Operation, Output};
 
 /// The cache limit, in bytes of schema source. A parsed schema takes many times that.
 const CACHE_BYTES: usize = 1 << 20;
@@ -39,8 +39,10 @@ impl Cache {
 /// Serves the jobs on standard input until it is closed. A job's outputs end early once they exceed their
 /// limit.
 pub fn run_schema_worker() -> io::Result<()> {
-    confine();
     let (mut input, mut cache) = (io::stdin().lock(), Cache::default());
+    let mut heap_bytes = [0; 8];
+    input.read_exact(&mut heap_bytes)?;
+    confine(u64::from_be_bytes(heap_bytes));
     while let Ok([operation, source, inputs @ ..]) = job::receive(&mut input).as_deref() {
         limit_cpu_time();
         let (operation, schema) = (serde_json::from_slice(operation)?, cache.get(source));
@@ -77,10 +79,10 @@ fn perform(operation: &Operation, schema: &ParsedSchema, input: &[u8], cache: &m
     })
 }
 
-fn confine() {
+fn confine(heap_bytes: u64) {
     // If memory runs out, the kernel should kill this process, not the broker.
     drop(std::fs::write("/proc/self/oom_score_adj", "1000"));
-    let limit = libc::rlimit { rlim_cur: MEMORY_BYTES_MAX, rlim_max: MEMORY_BYTES_MAX };
+    let limit = libc::rlimit { rlim_cur: heap_bytes, rlim_max: heap_bytes };
     // SAFETY: the pointers are to a valid rlimit and a C string, which the kernel only reads.
     unsafe {
         libc::setrlimit(libc::RLIMIT_DATA, &limit);

@@ -209,6 +209,23 @@ fn every_route_stays_within_memory_while_probes_succeed() {
 }
 
 #[test]
+fn only_a_schema_that_exceeds_an_ordinary_worker_starts_the_large_one() {
+    let (broker, [registry, ..]) = start();
+    let register = |count: usize| {
+        let field = |index| json!({ "name": format!("f{index}"), "type": ["null", "int"] });
+        let schema =
+            json!({ "type": "record", "name": "R", "fields": (0..count).map(field).collect::<Vec<_>>() });
+        registry.ok(&format!("POST /subjects/s{count}/versions {}", json!({ "schema": schema.to_string() })));
+    };
+    register(100);
+    assert_eq!(broker.worker_heap_limits(), [16 << 20]);
+    // This takes about 27 MiB.
+    register(12_000);
+    register(101);
+    assert_eq!(broker.worker_heap_limits(), [16 << 20, MEMORY_BYTES / 3]);
+}
+
+#[test]
 fn a_streamed_list_has_the_same_schemas_as_single_lookups() {
     let (broker, [registry, _, console]) = start();
     fill(&broker, &registry, &console);

@@ -198,6 +198,20 @@ impl RunningBroker {
         line.trim_end_matches("kB").trim().parse::<u64>().expect("a number") << 10
     }
 
+    /// The heap limits of the child processes in bytes, in ascending order.
+    pub(crate) fn worker_heap_limits(&self) -> Vec<u64> {
+        let parent = format!("\nPPid:\t{}\n", self.child.id());
+        let limit = |process: std::fs::DirEntry| {
+            let read = |name| std::fs::read_to_string(process.path().join(name)).ok();
+            read("status").filter(|status| status.contains(&parent))?;
+            read("limits")?.split_once("Max data size")?.1.split_whitespace().next()?.parse().ok()
+        };
+        let mut limits: Vec<u64> =
+            std::fs::read_dir("/proc").expect("mounted").flatten().filter_map(limit).collect();
+        limits.sort_unstable();
+        limits
+    }
+
     pub(crate) fn resident_bytes(&self) -> u64 {
         let statm = std::fs::read_to_string(format!("/proc/{}/statm", self.child.id())).expect("it runs");
         statm.split_whitespace().nth(1).and_then(|pages| pages.parse::<u64>().ok()).expect("a number")
