@@ -14,7 +14,7 @@ pub enum Timer {
     /// The session timeout of a classic member, or of a pending member that has not rejoined with its
     /// assigned id.
     ClassicSession(Rc<str>, Rc<str>),
-    /// The deadline for the members of a classic group to rejoin.
+    /// The deadline for the members of a classic group to rejoin, or the end of its initial rebalance delay.
     ClassicJoin(Rc<str>),
     /// The deadline for the members of a classic group to send SyncGroup.
     ClassicSync(Rc<str>),

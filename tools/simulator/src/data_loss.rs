@@ -20,8 +20,8 @@ pub(crate) enum Tampering {
 }
 
 impl World {
-    /// Replaces a node's disks with empty ones. A voter keeps its metadata if the quorum cannot tolerate the
-    /// loss.
+    /// Crashes a node and replaces its disks with empty ones, if `may_lose_logs` allows it. A voter keeps its
+    /// metadata if the quorum cannot tolerate the loss, and in a quarter of the other cases.
     pub(super) fn wipe(&mut self, node: usize) {
         if !self.may_lose_logs(node) {
             return;
@@ -47,7 +47,8 @@ impl World {
         }
     }
 
-    /// Stops a node, and tampers with its disks right before it starts again.
+    /// Stops a node, and tampers with its disks right before it starts again. Does nothing while earlier
+    /// damage remains.
     pub(super) fn stop_and_tamper(&mut self, node: usize, tampering: Tampering) {
         if self.nodes[node].process.is_some() && self.is_intact() {
             self.crash(node);
@@ -109,8 +110,8 @@ impl World {
         self.oracle.count("partitions damaged on several replicas", u64::from(damaged.len() > 1));
     }
 
-    /// Whether the node's logs may be destroyed. All committed records must have another copy, no other node
-    /// may be damaged, and no reassignment may be in progress.
+    /// Whether the node's logs may be destroyed. All committed records must have another copy, neither a node
+    /// nor the bucket may be damaged, and no reassignment or restore may be in progress.
     fn may_lose_logs(&self, node: usize) -> bool {
         // Canceling a reassignment may remove the added replicas even if they are complete, and leave the
         // lost disk as the only electable replica.

@@ -286,7 +286,8 @@ fn check_epoch(current: &CurrentAssignment, epoch: i32, owned: Option<&Tasks>) -
     Err(GroupError::new(ErrorCode::FENCED_MEMBER_EPOCH, message))
 }
 
-/// Rejects owned tasks that do not exist, unless they are still in the member's current assignment.
+/// Rejects owned tasks that do not exist, unless they are still in the member's current assignment or the
+/// topics are not ready.
 fn check_owned(
     owned: Option<&Tasks>,
     current: &CurrentAssignment,

@@ -23,8 +23,8 @@ pub(super) enum LayoutError {
     MissingInternalTopics(BTreeSet<Rc<str>>),
 }
 
-/// The task and partition counts of a topology. They are empty if sources are missing or incorrectly
-/// partitioned.
+/// The task and partition counts of a topology. They are empty if a source is missing, a topic is incorrectly
+/// partitioned, or there are too many tasks.
 #[derive(Debug, Default)]
 pub(super) struct Layout {
     /// The version of the `TopicsView` that the layout was computed from.

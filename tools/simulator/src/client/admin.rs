@@ -1,5 +1,5 @@
-//! The admin client. It creates the topics, and then reassigns partitions, changes `min.insync.replicas`,
-//! elects preferred leaders and deletes records.
+//! The admin client. It creates the topics or restores a backup, and then reassigns partitions, changes
+//! `min.insync.replicas`, elects preferred leaders, clones topics and deletes records.
 
 use coord::config::group::share::DEAD_LETTERS_ENABLED;
 use coord::metadata::decide::NewTopic;
