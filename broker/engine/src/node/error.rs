@@ -28,7 +28,7 @@ pub enum Error {
         "cannot use the data directory {path}: {source}; check that it exists, is writable by this user and is on a file system that supports direct I/O (not tmpfs), or choose another with --data-dir"
     )]
     DataDir { path: PathBuf, source: io::Error },
-    /// The disk of an additional data directory has failed, or is too full for its logs to be opened.
+    /// The disk of a data directory has failed, or an additional directory is too full to open.
     #[error("{reason}")]
     DiskFailed {
         /// The [position](super::DataDirs) of the directory.

@@ -43,7 +43,7 @@ pub async fn start<H: ControllerHost>(shard: &Rc<H>) {
     shard.spawn(Box::pin(restore::run(Rc::clone(shard))));
 }
 
-/// Marks all logs as stale if the data directory was restored from a backup.
+/// Marks all online logs as stale if the data directory is new or was restored from a backup.
 async fn mark_stale_logs(shard: &impl ControllerHost) -> Result<(), Box<dyn std::error::Error>> {
     if shard.read_identity()?.is_some_and(|identity| identity.has_stale_logs) {
         let logs = shard.store().partitions().into_iter().filter_map(|id| shard.store().partition(&id));

@@ -103,7 +103,7 @@ pub trait Host: Sized + 'static {
     /// Called when a replica's role changes.
     fn on_role_changed(self: &Rc<Self>, id: TopicIdPartition, role: Role);
 
-    /// Stops the broker after a fatal disk error.
+    /// Stops the broker after a fatal error.
     fn fail(&self, reason: String);
 
     /// Like [`fail`](Self::fail), for an error from the shard's store.

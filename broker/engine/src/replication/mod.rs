@@ -24,9 +24,10 @@
 //! once per commit. The bytes in flight to a follower are bounded, and the follower returns credit as it
 //! processes frames.
 //!
-//! If a follower temporarily cannot store a message, for example because its disk is full, it closes the
-//! link, and the leader resends everything in flight on the next one. A problem with one partition, such as
-//! an oversized or corrupt batch, affects only that partition: it falls out of sync, and the link stays up.
+//! If a follower temporarily cannot store a message, it closes the link, and the leader resends everything in
+//! flight on the next one. While only reserved disk space is left, the link stays up for internal topics and
+//! transaction markers, and closes once there is space again. A problem with one partition, such as an
+//! oversized or corrupt batch, affects only that partition: it falls out of sync, and the link stays up.
 
 pub mod event;
 pub mod follower;

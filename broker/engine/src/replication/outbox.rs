@@ -107,7 +107,8 @@ pub struct Outbox {
     throttle: RateLimiter,
     rates_refreshed_ms: Cell<Option<MonotonicMs>>,
     ready: RefCell<PartitionQueue>,
-    /// The partitions whose next batches cannot be read until the next journal commit starts.
+    /// The partitions whose next batches are not readable yet, or whose read failed. They are retried when
+    /// the next journal commit starts.
     unreadable: RefCell<PartitionQueue>,
     /// The partitions with only a new high watermark to send.
     watermark_only: RefCell<Vec<TopicIdPartition>>,
@@ -149,7 +150,8 @@ enum NextAction {
     WatermarkOnly,
     /// The read must wait this many milliseconds, for a rate limit or a retry.
     Delayed(u64),
-    /// The next batch, of this size in bytes, does not fit in the frame.
+    /// The next batch or the seed does not fit in the frame. Carries its size in bytes, or 0 if it was not
+    /// read.
     TooLarge(usize),
     Send(OutgoingAppend),
 }

@@ -334,7 +334,8 @@ pub(super) fn on_work_drained<H: Host>(host: &Rc<H>, id: TopicIdPartition) {
 /// Prevents a partition's replica from starting until dropped.
 pub(crate) struct PauseGuard<'a, H: Host>(&'a Rc<H>, TopicIdPartition);
 
-/// Blocks the start of a partition's replica. Returns `None` if a replica can still change the log.
+/// Blocks the start of a partition's replica. Returns `None` if a replica can still change the log, or the
+/// start is already blocked.
 pub(crate) fn pause<H: Host>(host: &Rc<H>, id: TopicIdPartition) -> Option<PauseGuard<'_, H>> {
     (host.replicas().get(&id).is_none() && host.replicas().stopping.borrow_mut().insert(id))
         .then(|| PauseGuard(host, id))

@@ -15,8 +15,8 @@ use crate::node::share_sessions::Holder;
 /// arrives 5 s after the request's maximum wait.
 const TIMEOUT: Duration = Duration::from_secs(4);
 
-/// Applies acknowledgements immediately. The future completes when they are durable. After a timeout, they
-/// may still take effect.
+/// Applies acknowledgements immediately. The future completes when they are durable, or immediately if they
+/// only renew locks. After a timeout, they may still take effect.
 pub fn apply<H: ShareHost>(
     host: &Rc<H>,
     holder: &Holder,

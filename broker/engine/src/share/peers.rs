@@ -35,7 +35,7 @@ pub(crate) fn leader_of(host: &impl ShareHost, id: TopicIdPartition) -> Option<B
 }
 
 /// Runs a request to another node in a task of its own, so that a timeout does not interrupt a frame on the
-/// link.
+/// link. Returns `None` if it fails or exceeds `TIMEOUT`.
 pub(crate) async fn detached<R: 'static>(
     host: &impl ShareHost,
     request: impl Future<Output = Option<R>> + 'static,

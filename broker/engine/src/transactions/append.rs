@@ -25,7 +25,7 @@ pub struct TransactionalClient {
 }
 
 /// Appends the batches of a transactional request. The future yields the results in the order of `appends`
-/// once they are durable. The append order is fixed before this function returns.
+/// once they are acknowledged as `options` requires. The append order is fixed before this function returns.
 pub fn append_all<H: TransactionHost>(
     host: &Rc<H>,
     client: &TransactionalClient,

@@ -53,8 +53,8 @@ pub async fn shard_lags<H: TransactionHost>(host: &Rc<H>) -> Lags {
     lags
 }
 
-/// Returns each committed offset with its group, topic and partition. Yields between coordinators, so that
-/// the shard's other tasks can run.
+/// Returns each committed offset with its group, topic and partition. For a share group, the number of
+/// finished offsets takes its place. Yields between coordinators, so that the shard's other tasks can run.
 async fn committed_offsets<H: TransactionHost>(
     host: &Rc<H>,
 ) -> Vec<((String, String), TopicIdPartition, i64)> {

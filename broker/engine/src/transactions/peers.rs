@@ -1,6 +1,6 @@
-//! Transaction requests between nodes: Kafka requests and responses without the length prefix, over RPC links
-//! ([`crate::links::rpc`]). Consumer lag, share groups, tiered storage and the schema registry use the same
-//! links.
+//! Transaction requests between nodes: Kafka requests without their length prefix and responses with it, over
+//! RPC links ([`crate::links::rpc`]). Consumer lag, share groups, tiered storage and the schema registry use
+//! the same links.
 
 use std::rc::Rc;
 

@@ -53,8 +53,8 @@ impl Buffers {
         self.used_bytes.set(self.used_bytes.get() - old_bytes + bytes);
     }
 
-    /// Closes connections until the total is within the limit. A single connection may exceed it, so that a
-    /// very large response can be sent.
+    /// Closes connections until the total is within the limit. The largest connection may exceed it while the
+    /// others together use at most half, so that a very large response can be sent.
     pub(super) fn enforce(&self) {
         while self.used_bytes.get() > self.limit_bytes() {
             let largest = self

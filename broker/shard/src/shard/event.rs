@@ -11,7 +11,8 @@ pub enum Event {
     PhaseCompleted(ShardId, Phase),
     /// The shard has had a fatal error.
     Failed(ShardId, String),
-    /// The disk of the data directory at this position has failed.
+    /// The disk of the data directory at this position has failed, or an additional directory is too full to
+    /// open.
     DiskFailed(usize, String),
 }
 
