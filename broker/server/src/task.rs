@@ -22,7 +22,7 @@ use broker_engine::metrics::ShardMetrics;
 use broker_engine::node::{BrokerInfo, Error};
 use broker_engine::remote::{self, RemoteSettings, RemoteState};
 use broker_engine::repair;
-use broker_engine::share::Queues;
+use broker_engine::share::HostedSharePartitions;
 use broker_engine::transactions::config::transaction_config_with_limits;
 use broker_engine::transactions::{Transactions, peers};
 use broker_engine::znodes::Znodes;
@@ -162,7 +162,7 @@ impl ShardTask {
                 &info.config,
                 info.shard_memory_bytes,
             )),
-            share_partitions: Queues::new(info.shard_memory_bytes),
+            share_partitions: HostedSharePartitions::new(info.shard_memory_bytes),
             remote: RemoteState::new(RemoteSettings::for_broker(&info)),
             znodes: Znodes::new(tree_settings(
                 &info.config,

@@ -58,7 +58,7 @@ pub(crate) fn temp_dir() -> tempfile::TempDir {
 #[test]
 fn a_rejected_client_certificate_is_counted_and_logged_with_its_cause() {
     let dir = temp_dir();
-    let (trusted, untrusted) = (authority("known"), authority("stranger"));
+    let (trusted, untrusted) = (authority("known"), authority("untrusted"));
     let authorities = write_private(dir.path(), "ca.pem", &trusted.pem());
     let settings = [
         "listeners=SSL://127.0.0.1:0".to_owned(),
@@ -256,7 +256,7 @@ fn token_keys_are_fetched_from_the_jwks_endpoint_and_kept_while_it_fails() {
 #[test]
 fn keys_from_a_jwks_endpoint_with_an_untrusted_certificate_are_not_used() {
     let dir = temp_dir();
-    let (trusted, untrusted) = (authority("known"), authority("stranger"));
+    let (trusted, untrusted) = (authority("known"), authority("untrusted"));
     let authorities = write_private(dir.path(), "ca.pem", &trusted.pem());
     let server = KeyServer::start(&certificate(dir.path(), "keys", &untrusted, 4000));
     let signer = Signer::new("mallory");

@@ -349,14 +349,14 @@ impl<D: Disk> ResolvedRead<D> {
             }
             result.bytes = outcome.bytes;
             result.slices = outcome.slices;
-        } else if from >= end && self.has_stale_leader(shard) {
+        } else if from >= end && self.is_stale_leader(shard) {
             return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER);
         }
         Ok(result)
     }
 
     /// Whether this broker is a stale leader of the partition, so that another broker may have newer records.
-    fn has_stale_leader(&self, shard: &impl DataHost<Disk = D>) -> bool {
+    fn is_stale_leader(&self, shard: &impl DataHost<Disk = D>) -> bool {
         let is_replicated = self.log.as_ref().is_some_and(PartitionLog::is_replicated);
         is_replicated && shard.replicas().get(&self.read.id).is_some_and(|replica| replica.is_stale_leader())
     }
@@ -410,7 +410,7 @@ pub async fn wait_for_bytes<H: DataHost>(
             if let Some(log) = &resolved.log {
                 log.subscribe(&signal);
             }
-            let is_stale = resolved.is_outdated(&*shard) || resolved.has_stale_leader(&*shard);
+            let is_stale = resolved.is_outdated(&*shard) || resolved.is_stale_leader(&*shard);
             let Some(bytes) = resolved.available_bytes(isolation).filter(|_| !is_stale) else { return };
             available += bytes;
             if available >= threshold {

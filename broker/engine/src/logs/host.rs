@@ -23,7 +23,7 @@ pub trait LogsHost: DataHost<Disk = DirectDisk> + MetadataHost {
 
     /// The memory of this shard's group and transaction coordinators and share partitions, plus its share of
     /// the HTTP memory, in bytes.
-    fn coordinator_bytes(&self) -> usize;
+    fn memory_bytes_outside_store(&self) -> usize;
 
     /// Reports to the active controller that this shard's store rejects appends because its disk is full, or
     /// accepts them again.

@@ -14,7 +14,7 @@ use crate::data::host::AppendHost;
 const LOGGER: &str = "broker::data::scrub";
 
 /// The maximum delay before the first pass, so that it also runs on a broker that is restarted often.
-const FIRST_DELAY: Duration = Duration::from_secs(600);
+const FIRST_DELAY_MAX: Duration = Duration::from_secs(600);
 /// The bytes charged to the rate limit for opening a segment.
 const SEGMENT_COST_BYTES: usize = 16 << 10;
 
@@ -40,7 +40,7 @@ pub async fn run<H: LogsHost>(shard: Rc<H>) {
     let pace =
         async |bytes: usize| runtime::sleep(Duration::from_secs_f64(bytes as f64 / bytes_per_second)).await;
     let interval = Duration::from_millis(shard.config().log_scrub_interval_ms.max(1));
-    runtime::sleep(interval.min(FIRST_DELAY)).await;
+    runtime::sleep(interval.min(FIRST_DELAY_MAX)).await;
     while !shard.is_closing() {
         // Start at a random partition, so that restarts do not starve the same ones.
         pass(&*shard, Uuid::new_v4().as_u64_pair().1 as usize, &pace).await;

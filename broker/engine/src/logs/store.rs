@@ -111,7 +111,7 @@ pub async fn maintain<H: LogsHost>(shard: Rc<H>) {
             .appended_batches
             .fetch_add(batches - std::mem::replace(&mut reported_batches, batches), Relaxed);
         shard.store().check_producers(producer_check_interval_ms);
-        shard.store().set_external_bytes(shard.coordinator_bytes());
+        shard.store().set_external_bytes(shard.memory_bytes_outside_store());
         let is_full = matches!(shard.store().writable(), Err(StorageError::LowSpace { .. }));
         if std::mem::replace(&mut was_full, is_full) != is_full {
             shard.report_disk_full(is_full).await;

@@ -25,7 +25,7 @@ const LOGGER: &str = "broker::remote";
 /// The approximate number of objects that a shard lists per tick: as many as one list request returns.
 const OBJECTS_PER_TICK: usize = 1_000;
 /// The maximum delay of the first pass, so that frequently restarted brokers also scrub.
-const FIRST_DELAY_MS: i64 = 600_000;
+const FIRST_DELAY_MAX_MS: i64 = 600_000;
 /// The bytes charged to the scrub rate for reading a footer.
 const CHUNK_COST_BYTES: usize = 256 << 10;
 /// The backoff after a failed check.
@@ -279,7 +279,7 @@ pub(super) async fn pace(host: &impl RemoteHost, bytes: usize) {
 /// Reads all chunks, once per interval.
 pub(super) async fn run_passes<H: RemoteHost>(host: Rc<H>) {
     let (remote, settings) = (host.remote(), &host.remote().settings);
-    let mut pause_ms = settings.scrub_interval_ms.min(FIRST_DELAY_MS);
+    let mut pause_ms = settings.scrub_interval_ms.min(FIRST_DELAY_MAX_MS);
     while settings.scrub_bytes_per_second > 0 && !host.is_closing() {
         host.sleep(Duration::from_millis(pause_ms.max(settings.tick_ms).unsigned_abs())).await;
         pause_ms = settings.scrub_interval_ms;

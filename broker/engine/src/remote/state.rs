@@ -115,12 +115,12 @@ impl RemoteSettings {
     }
 
     /// The interval of the controller's restore point maintenance, which runs even if points are disabled.
-    pub(super) fn listing_interval_ms(&self) -> i64 {
+    pub(super) fn maintenance_interval_ms(&self) -> i64 {
         if self.point_interval_ms > 0 { self.point_interval_ms } else { 60 * self.tick_ms }
     }
 
     pub(super) fn lease_interval_ms(&self) -> i64 {
-        self.listing_interval_ms().min(LEASE_TICKS * self.tick_ms)
+        self.maintenance_interval_ms().min(LEASE_TICKS * self.tick_ms)
     }
 
     pub(super) fn ticks(&self, count: i64) -> Duration {

@@ -1,4 +1,4 @@
-//! Applies acknowledgements and closes sessions, on the shard that owns the queues.
+//! Applies acknowledgements and closes sessions, on the shard that owns the share partitions.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -24,19 +24,21 @@ pub fn apply<H: ShareHost>(
     acks: &Acknowledgements,
 ) -> impl Future<Output = Result<(), ErrorCode>> + use<H> {
     let applied =
-        host.queues().get(&holder.group, &id).filter(|queue| queue.refresh(&**host)).and_then(|queue| {
-            let write = queue.update(&**host, |core| {
-                core.acknowledge(holder.id, acks, host.now_ms()).map(|()| core.last_write())
-            })?;
-            Some(write.map(|write| (queue, write)))
-        });
+        host.share_partitions().get(&holder.group, &id).filter(|hosted| hosted.refresh(&**host)).and_then(
+            |hosted| {
+                let write = hosted.update(&**host, |core| {
+                    core.acknowledge(holder.id, acks, host.now_ms()).map(|()| core.last_write())
+                })?;
+                Some(write.map(|write| (hosted, write)))
+            },
+        );
     let is_immediate =
         acks.is_renew_only() || host.replicas().planted().has(PlantedBug::ShareAckBeforeDurable);
     let host = Rc::clone(host);
     async move {
-        let (queue, write) = applied.ok_or(ErrorCode::INVALID_RECORD_STATE)??;
-        let is_durable = || is_immediate || queue.durable_write.get() >= write;
-        let completed = queue.written.wait_until(|| is_durable() || queue.is_closed.get());
+        let (hosted, write) = applied.ok_or(ErrorCode::INVALID_RECORD_STATE)??;
+        let is_durable = || is_immediate || hosted.durable_write.get() >= write;
+        let completed = hosted.written.wait_until(|| is_durable() || hosted.is_closed.get());
         host.timeout(TIMEOUT, completed).await.ok_or(ErrorCode::COORDINATOR_NOT_AVAILABLE)?;
         if is_durable() { Ok(()) } else { Err(ErrorCode::NOT_LEADER_OR_FOLLOWER) }
     }
@@ -44,7 +46,7 @@ pub fn apply<H: ShareHost>(
 
 /// Releases the records that a closed session holds on this shard.
 pub fn release_all(host: &impl ShareHost, holder: &Holder) {
-    for queue in host.queues().for_group(&holder.group) {
-        queue.remove_holder(host, holder);
+    for hosted in host.share_partitions().for_group(&holder.group) {
+        hosted.remove_holder(host, holder);
     }
 }

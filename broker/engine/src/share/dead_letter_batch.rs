@@ -25,8 +25,8 @@ const HEADERS: [&str; 6] = [
 /// tombstone. The header's value is the cause.
 const INCOMPLETE_HEADER: &str = "__dlq.errors.incomplete";
 /// Upper bounds on the encoding overhead of a record and of a header, in bytes.
-const RECORD_OVERHEAD: usize = 24;
-const HEADER_OVERHEAD: usize = 8;
+const RECORD_OVERHEAD_BYTES: usize = 24;
+const HEADER_OVERHEAD_BYTES: usize = 8;
 
 pub(super) struct DeadLetters {
     pub group: String,
@@ -129,15 +129,15 @@ impl DeadLetters {
                 added.map(|(key, value)| RecordHeader { key: key.as_bytes(), value: Some(value.as_bytes()) });
             let source_headers = source_headers
                 .filter(|header| !header.key.starts_with(b"__dlq.errors."))
-                .take(max_bytes / HEADER_OVERHEAD + 1);
+                .take(max_bytes / HEADER_OVERHEAD_BYTES + 1);
             let headers: Vec<_> = source_headers.chain(added).collect();
             let (key, value) = record
                 .filter(|_| incomplete.is_none())
                 .map_or((None, None), |record| (record.key, record.value));
             let parts =
                 headers.iter().flat_map(|header| [Some(header.key), header.value]).chain([key, value]);
-            let bytes = RECORD_OVERHEAD
-                + HEADER_OVERHEAD * headers.len()
+            let bytes = RECORD_OVERHEAD_BYTES
+                + HEADER_OVERHEAD_BYTES * headers.len()
                 + parts.flatten().map(<[u8]>::len).sum::<usize>();
             let fits = builder.uncompressed_size() + bytes <= max_bytes;
             if !fits && builder.record_count() > 0 {

@@ -1,5 +1,5 @@
-//! Copies a queue's undeliverable records to the group's dead-letter topic (KIP-1191). A record is archived
-//! only once its copy is durable.
+//! Copies a share partition's undeliverable records to the group's dead-letter topic (KIP-1191). A record is
+//! archived only once its copy is durable.
 
 use std::ops::Range;
 use std::rc::Rc;
@@ -17,7 +17,7 @@ use protocol::messages::fetch::AbortedTransaction;
 use storage::{Offset, PartitionId, TopicIdPartition};
 
 use super::dead_letter_batch::DeadLetters;
-use super::queue::Queue;
+use super::hosted_partition::HostedSharePartition;
 use super::{DeadLetterError, ShareHost, peers};
 
 const LOGGER: &str = "broker::share";
@@ -32,17 +32,17 @@ enum Progress {
     OpenTransaction,
 }
 
-pub(super) async fn run<H: ShareHost>(host: Rc<H>, queue: Rc<Queue<H::Disk>>) {
+pub(super) async fn run<H: ShareHost>(host: Rc<H>, hosted: Rc<HostedSharePartition<H::Disk>>) {
     let mut backoff = RETRY_BACKOFF_MIN;
     loop {
-        queue
+        hosted
             .written
-            .wait_until(|| queue.inspect(|core| core.dead_letters().next().is_some()) != Some(false))
+            .wait_until(|| hosted.inspect(|core| core.dead_letters().next().is_some()) != Some(false))
             .await;
-        if !queue.refresh(&*host) {
+        if !hosted.refresh(&*host) {
             return;
         }
-        let reason = match Box::pin(write_batch(&host, &queue)).await {
+        let reason = match Box::pin(write_batch(&host, &hosted)).await {
             Ok(Progress::Archived) => {
                 backoff = RETRY_BACKOFF_MIN;
                 continue;
@@ -51,12 +51,12 @@ pub(super) async fn run<H: ShareHost>(host: Rc<H>, queue: Rc<Queue<H::Disk>>) {
             Err(error) => Some(error.to_string()),
         };
         if let Some(reason) = reason {
-            host.queues().dead_letter_failures.increment();
-            let (group, topic) = (&*queue.group, &**queue.log.topic());
+            host.share_partitions().dead_letter_failures.increment();
+            let (group, topic) = (&*hosted.group, &**hosted.log.topic());
             broker_log::warn!(
                 group,
                 topic,
-                partition = queue.log.id().partition.0,
+                partition = hosted.log.id().partition.0,
                 reason,
                 "cannot write dead letters; retrying"
             );
@@ -65,8 +65,8 @@ pub(super) async fn run<H: ShareHost>(host: Rc<H>, queue: Rc<Queue<H::Disk>>) {
         backoff = (2 * backoff).min(RETRY_BACKOFF_MAX);
         // Force a state write before retrying, to detect an offset reset that has made the records available
         // again.
-        let write = queue.update(&*host, SharePartition::force_write).unwrap_or(0);
-        queue.written.wait_until(|| queue.durable_write.get() >= write || queue.is_closed.get()).await;
+        let write = hosted.update(&*host, SharePartition::force_write).unwrap_or(0);
+        hosted.written.wait_until(|| hosted.durable_write.get() >= write || hosted.is_closed.get()).await;
     }
 }
 
@@ -74,36 +74,36 @@ pub(super) async fn run<H: ShareHost>(host: Rc<H>, queue: Rc<Queue<H::Disk>>) {
 /// copy.
 async fn write_batch<H: ShareHost>(
     host: &Rc<H>,
-    queue: &Queue<H::Disk>,
+    hosted: &HostedSharePartition<H::Disk>,
 ) -> Result<Progress, DeadLetterError> {
     let Some((due, config)) =
-        queue.inspect(|core| (core.dead_letters().collect::<Vec<_>>(), core.config().clone()))
+        hosted.inspect(|core| (core.dead_letters().collect::<Vec<_>>(), core.config().clone()))
     else {
         return Ok(Progress::Archived);
     };
     let archive_below = |end: i64| {
         let ranges =
             due.iter().map(|(range, ..)| range.start..range.end.min(end)).filter(|range| !range.is_empty());
-        queue.update(&**host, |core: &mut SharePartition| ranges.for_each(|range| core.archive(range)));
+        hosted.update(&**host, |core: &mut SharePartition| ranges.for_each(|range| core.archive(range)));
     };
     let Some(name) = config.dead_letter_topic.clone() else {
         archive_below(i64::MAX);
         return Ok(Progress::Archived);
     };
-    authorize(&**host, &config, queue.log.topic(), &name)?;
+    authorize(&**host, &config, hosted.log.topic(), &name)?;
     host.prepare_dead_letter_topic(&name).await?;
-    let (target, mut max_bytes) = find_target(&**host, &name, queue.log.id())?;
+    let (target, mut max_bytes) = find_target(&**host, &name, hosted.log.id())?;
     loop {
-        let budget = &host.queues().dead_letter_budget;
+        let budget = &host.share_partitions().dead_letter_budget;
         let build_permit = budget.acquire(2 * READ_BYTES).await;
-        let letters = read_letters(&**host, queue, due.clone(), config.clone()).await?;
+        let letters = read_letters(&**host, hosted, due.clone(), config.clone()).await?;
         let (builder, end) = host.offload(move || letters.build(max_bytes)).await?;
         let (count, bytes) = (builder.record_count(), builder.uncompressed_size());
         // The append may wait for seconds, and needs only the batch.
         let _append_permit = build_permit.shrink_to(bytes);
         if count > 0 {
             match peers::append(host, target, builder.build()?).await {
-                Ok(()) => host.queues().dead_letters.add(count as u64),
+                Ok(()) => host.share_partitions().dead_letters.add(count as u64),
                 Err(_) if host.replicas().planted().has(PlantedBug::ArchivedBeforeDeadLetter) => {}
                 // Recompression can enlarge a batch, and its leader may have other limits.
                 Err(ErrorCode::MESSAGE_TOO_LARGE | ErrorCode::RECORD_LIST_TOO_LARGE)
@@ -125,31 +125,31 @@ async fn write_batch<H: ShareHost>(
 
 async fn read_letters<H: ShareHost>(
     host: &H,
-    queue: &Queue<H::Disk>,
+    hosted: &HostedSharePartition<H::Disk>,
     due: Vec<(Range<i64>, i16, ArchiveCause)>,
     config: ShareConfig,
 ) -> Result<DeadLetters, DeadLetterError> {
-    let offsets = queue.log.offsets();
+    let offsets = hosted.log.offsets();
     let from = Offset(due[0].0.start).max(offsets.log_start_offset);
-    if queue.log.is_downloading(from) {
-        host.timeout(RETRY_BACKOFF_MAX, queue.log.wait_for_download(from))
+    if hosted.log.is_downloading(from) {
+        host.timeout(RETRY_BACKOFF_MAX, hosted.log.wait_for_download(from))
             .await
             .ok_or(DeadLetterError::DownloadTimedOut)?;
     }
-    let read = queue.log.read(from, offsets.high_watermark, READ_BYTES, true).await?;
+    let read = hosted.log.read(from, offsets.high_watermark, READ_BYTES, true).await?;
     if read.next_offset.0 <= due[0].0.start {
         return Err(DeadLetterError::AboveHighWatermark);
     }
-    let aborted = queue.log.aborted_transactions(from, read.next_offset).await?;
+    let aborted = hosted.log.aborted_transactions(from, read.next_offset).await?;
     let aborted = aborted.iter().map(|transaction| AbortedTransaction {
         producer_id: transaction.producer_id.0,
         first_offset: transaction.first_offset.0,
         ..Default::default()
     });
     Ok(DeadLetters {
-        group: queue.group.to_string(),
-        topic: queue.log.topic().to_string(),
-        partition: queue.log.id().partition.0,
+        group: hosted.group.to_string(),
+        topic: hosted.log.topic().to_string(),
+        partition: hosted.log.id().partition.0,
         due,
         read_from: from.0,
         read,

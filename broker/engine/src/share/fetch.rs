@@ -18,8 +18,8 @@ use storage::partition::AbortedTransaction;
 use storage::{Offset, ReadError, ReadOutcome, TopicIdPartition, WakeSignal};
 
 use super::ShareHost;
-use super::queue::Queue;
-use super::queues::attach;
+use super::hosted_partition::HostedSharePartition;
+use super::table::attach;
 use crate::coordinators::CoordinatorHost;
 use crate::data::partitions::LeaderPartition;
 use crate::data::read::BUDGET_TIMEOUT;
@@ -93,8 +93,8 @@ impl ShareFetch {
         for partition in partitions {
             let mut delivery = Delivery::default();
             let outcome = match attach(&host, &self.holder, partition) {
-                Ok(queue) if queue.next_acquirable(0).is_some() => {
-                    self.acquire_from(&*host, &queue, &mut delivery).await
+                Ok(hosted) if hosted.next_acquirable(0).is_some() => {
+                    self.acquire_from(&*host, &hosted, &mut delivery).await
                 }
                 other => other.map(drop),
             };
@@ -110,30 +110,30 @@ impl ShareFetch {
     async fn acquire_from<H: ShareHost>(
         &mut self,
         host: &H,
-        queue: &Queue<H::Disk>,
+        hosted: &HostedSharePartition<H::Disk>,
         delivery: &mut Delivery,
     ) -> Result<(), ErrorCode> {
-        if self.is_full() || !queue.may_acquire(&self.holder) {
+        if self.is_full() || !hosted.may_acquire(&self.holder) {
             return Ok(());
         }
-        let _guard = queue.read_lock.lock().await;
+        let _guard = hosted.read_lock.lock().await;
         let mut from = 0;
-        delivery.token = queue.token.get();
+        delivery.token = hosted.token.get();
         for _ in 0..READS_MAX {
-            let Some(run) = queue.next_acquirable(from).filter(|_| !self.is_full()) else { break };
-            let read = match self.read(host, queue, run).await {
-                Ok(Some(read)) if queue.refresh(host) && queue.may_acquire(&self.holder) => read,
+            let Some(run) = hosted.next_acquirable(from).filter(|_| !self.is_full()) else { break };
+            let read = match self.read(host, hosted, run).await {
+                Ok(Some(read)) if hosted.refresh(host) && hosted.may_acquire(&self.holder) => read,
                 // Retention may have deleted the records. The update below skips them.
                 Ok(_) | Err(ReadError::OffsetOutOfRange { .. }) => break,
                 Err(error) => return Err(error.code()),
             };
             from = read.outcome.next_offset.0;
-            queue.last_read_was_empty.set(from == read.from);
-            if let Some(core) = queue.core.borrow_mut().as_mut() {
+            hosted.last_read_was_empty.set(from == read.from);
+            if let Some(core) = hosted.core.borrow_mut().as_mut() {
                 self.acquire_batches(core, read, delivery, CoordinatorHost::<GroupCoordinator>::now(host));
             }
         }
-        queue.update(host, |_| queue.handoff_until.set(None));
+        hosted.update(host, |_| hosted.handoff_until.set(None));
         Ok(())
     }
 
@@ -142,12 +142,12 @@ impl ShareFetch {
     async fn read<H: ShareHost>(
         &self,
         host: &H,
-        queue: &Queue<H::Disk>,
+        hosted: &HostedSharePartition<H::Disk>,
         run: Range<i64>,
     ) -> Result<Option<Read>, ReadError> {
         let start = Offset(run.start);
-        if queue.log.is_downloading(start)
-            && host.timeout(DOWNLOAD_TIMEOUT, queue.log.wait_for_download(start)).await.is_none()
+        if hosted.log.is_downloading(start)
+            && host.timeout(DOWNLOAD_TIMEOUT, hosted.log.wait_for_download(start)).await.is_none()
         {
             return Ok(None);
         }
@@ -156,12 +156,12 @@ impl ShareFetch {
             permit => permit,
         };
         let Some((end, is_read_committed)) =
-            queue.inspect(|core| (queue.readable_end(core.config()), core.config().is_read_committed))
+            hosted.inspect(|core| (hosted.readable_end(core.config()), core.config().is_read_committed))
         else {
             return Ok(None);
         };
         let (log, from, upper) =
-            (&queue.log, Offset(run.start), Offset(run.end.min(run.start + self.budget.records)));
+            (&hosted.log, Offset(run.start), Offset(run.end.min(run.start + self.budget.records)));
         let expected = log.available_bytes(from, upper, self.bytes_left)?;
         let expected = expected.max(log.oversized_batch_bytes(from, self.bytes_left).await);
         let Some(mut memory) = reserve(expected.max(1)).await else { return Ok(None) };
@@ -238,16 +238,16 @@ pub async fn wait<H: ShareHost>(
     while !holder.is_closed() {
         let mut bytes = 0;
         for partition in &partitions {
-            let Ok(queue) = attach(&host, &holder, *partition) else { return };
-            if let Some(run) = queue.next_acquirable(0).filter(|_| queue.may_acquire(&holder)) {
-                let end = queue.log.offsets().high_watermark;
+            let Ok(hosted) = attach(&host, &holder, *partition) else { return };
+            if let Some(run) = hosted.next_acquirable(0).filter(|_| hosted.may_acquire(&holder)) {
+                let end = hosted.log.offsets().high_watermark;
                 bytes +=
-                    queue.log.available_bytes(Offset(run.start), end, min_bytes).unwrap_or(min_bytes).max(1);
+                    hosted.log.available_bytes(Offset(run.start), end, min_bytes).unwrap_or(min_bytes).max(1);
             }
             match min_bytes {
                 _ if bytes >= min_bytes.max(1) => return,
-                ..=1 => queue.add_waiter(&signal),
-                _ => queue.log.subscribe(&signal),
+                ..=1 => hosted.add_waiter(&signal),
+                _ => hosted.log.subscribe(&signal),
             }
         }
         if min_bytes <= 1 {

@@ -6,14 +6,14 @@ use std::sync::Arc;
 use broker_runtime::budget::Budget;
 use coord::security::AuthorizerConfig;
 
-use super::{DeadLetterError, Queues};
+use super::{DeadLetterError, HostedSharePartitions};
 use crate::metadata::MetadataHost;
 use crate::transactions::TransactionHost;
 
 /// A shard that serves share groups. Uses the same routes to other shards and nodes as transactions.
 pub trait ShareHost: TransactionHost + MetadataHost {
     /// Returns the shard's loaded share partitions.
-    fn queues(&self) -> &Queues<Self::Disk>;
+    fn share_partitions(&self) -> &HostedSharePartitions<Self::Disk>;
 
     /// The memory for records that are being sent.
     fn response_budget(&self) -> &Budget;

@@ -1,9 +1,8 @@
-//! Share partitions on their leaders: the I/O layer around [`coord::share`]. A loaded share partition is
-//! called a queue.
+//! Share partitions on their leaders: the I/O layer around [`coord::share`].
 //!
 //! - [`fetch`]: acquires records and waits for them; [`acknowledge`]: acknowledgements and session close;
-//! - `queues`: a shard's queues and their metrics; `queue`: one queue; `tasks`: its loading, timers and state
-//!   writes;
+//! - `table`: a shard's loaded share partitions and their metrics; `hosted_partition`: one of them; `tasks`:
+//!   its loading, timers and state writes;
 //! - `dead_letters`: copies records to the dead-letter topic; `dead_letter_batch`: their format;
 //! - [`peers`]: requests to the group's coordinator and to the leader of the dead-letter partition;
 //! - `host`: the interface to the shard.
@@ -14,11 +13,11 @@ mod dead_letter_error;
 mod dead_letters;
 pub mod fetch;
 mod host;
+mod hosted_partition;
 pub mod peers;
-mod queue;
-mod queues;
+mod table;
 mod tasks;
 
 pub use dead_letter_error::DeadLetterError;
 pub use host::ShareHost;
-pub use queues::Queues;
+pub use table::HostedSharePartitions;

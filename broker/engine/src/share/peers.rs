@@ -1,4 +1,4 @@
-//! A queue's requests to other shards and nodes. They use the links of
+//! A share partition's requests to other shards and nodes. They use the links of
 //! [transactions](crate::transactions::peers).
 
 use std::borrow::Cow;

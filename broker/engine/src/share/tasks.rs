@@ -1,5 +1,5 @@
-//! The background tasks of a queue. They load its state, then run its timers and persist its changes until it
-//! is closed.
+//! The background tasks of a share partition. They load its state, then run its timers and persist its
+//! changes until it is closed.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -13,24 +13,24 @@ use futures::FutureExt;
 use protocol::ErrorCode;
 use storage::LeaderEpoch;
 
-use super::queue::Queue;
+use super::hosted_partition::HostedSharePartition;
 use super::{ShareHost, dead_letters, peers};
 
 const LOGGER: &str = "broker::share";
 const RETRY_BACKOFF: Duration = Duration::from_millis(100);
-/// How often an idle queue checks its leadership and configs.
+/// How often an idle share partition checks its leadership and configs.
 const CHECK_INTERVAL_MS: i64 = 1_000;
-/// How often a queue checks that its state was not reset or deleted.
+/// How often a share partition checks that its state was not reset or deleted.
 const VALIDATION_INTERVAL_MS: i64 = 60_000;
 
-pub(super) async fn run<H: ShareHost>(host: Rc<H>, queue: Rc<Queue<H::Disk>>) {
+pub(super) async fn run<H: ShareHost>(host: Rc<H>, hosted: Rc<HostedSharePartition<H::Disk>>) {
     let state = loop {
-        let loaded = Box::pin(load(&host, &queue)).await;
-        if !queue.refresh(&*host) || !queue.has_holders() {
-            return queue.close(&*host);
+        let loaded = Box::pin(load(&host, &hosted)).await;
+        if !hosted.refresh(&*host) || !hosted.has_holders() {
+            return hosted.close(&*host);
         }
         // The Java client throws on coordinator errors, so fetches keep waiting instead of returning them.
-        queue.load_error.set(match loaded {
+        hosted.load_error.set(match loaded {
             Err(ErrorCode::FENCED_LEADER_EPOCH) => Some(ErrorCode::NOT_LEADER_OR_FOLLOWER),
             Err(code @ (ErrorCode::UNKNOWN_TOPIC_OR_PARTITION | ErrorCode::KAFKA_STORAGE_ERROR)) => {
                 Some(code)
@@ -41,29 +41,29 @@ pub(super) async fn run<H: ShareHost>(host: Rc<H>, queue: Rc<Queue<H::Disk>>) {
             Ok(state) => break state,
             // Not reported as a failure, because any client can name a group that does not exist.
             Err(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION | ErrorCode::FENCED_LEADER_EPOCH) => {}
-            Err(code) => report_failure(&*host, &queue, code),
+            Err(code) => report_failure(&*host, &hosted, code),
         }
-        if queue.load_error.get().is_some() {
-            queue.wake_all();
+        if hosted.load_error.get().is_some() {
+            hosted.wake_all();
             host.sleep(RETRY_BACKOFF).await;
-            return queue.close(&*host);
+            return hosted.close(&*host);
         }
         host.sleep(RETRY_BACKOFF).await;
     };
-    let mut core = SharePartition::new(&state.records, queue.config(&*host), host.now_ms());
+    let mut core = SharePartition::new(&state.records, hosted.config(&*host), host.now_ms());
     if host.replicas().planted().has(PlantedBug::ShareHoleTakenForGap) {
         core.skip(0..state.records.end());
     }
-    queue.core.replace(Some(core));
-    queue.token.set(state.token);
-    host.spawn(Box::pin(write_changes(Rc::clone(&host), Rc::clone(&queue))));
-    host.spawn(Box::pin(dead_letters::run(Rc::clone(&host), Rc::clone(&queue))));
-    host.spawn(Box::pin(run_timers(Rc::clone(&host), queue)));
+    hosted.core.replace(Some(core));
+    hosted.token.set(state.token);
+    host.spawn(Box::pin(write_changes(Rc::clone(&host), Rc::clone(&hosted))));
+    host.spawn(Box::pin(dead_letters::run(Rc::clone(&host), Rc::clone(&hosted))));
+    host.spawn(Box::pin(run_timers(Rc::clone(&host), hosted)));
 }
 
-fn report_failure<H: ShareHost>(host: &H, queue: &Queue<H::Disk>, code: ErrorCode) {
-    host.queues().state_failures.increment();
-    let (group, topic, partition) = (&*queue.group, &**queue.log.topic(), queue.log.id().partition.0);
+fn report_failure<H: ShareHost>(host: &H, hosted: &HostedSharePartition<H::Disk>, code: ErrorCode) {
+    host.share_partitions().state_failures.increment();
+    let (group, topic, partition) = (&*hosted.group, &**hosted.log.topic(), hosted.log.id().partition.0);
     broker_log::warn!(
         group,
         topic,
@@ -75,10 +75,13 @@ fn report_failure<H: ShareHost>(host: &H, queue: &Queue<H::Disk>, code: ErrorCod
 
 /// Loads the state from the coordinator. This also stores a new share partition's start offset, so a failover
 /// cannot resolve `latest` again and skip records.
-async fn load<H: ShareHost>(host: &Rc<H>, queue: &Queue<H::Disk>) -> Result<ShareState, ErrorCode> {
-    let (log, config) = (&queue.log, queue.config(&**host));
+async fn load<H: ShareHost>(
+    host: &Rc<H>,
+    hosted: &HostedSharePartition<H::Disk>,
+) -> Result<ShareState, ErrorCode> {
+    let (log, config) = (&hosted.log, hosted.config(&**host));
     log.check_readable().map_err(|_| ErrorCode::KAFKA_STORAGE_ERROR)?;
-    let end = queue.readable_end(&config);
+    let end = hosted.readable_end(&config);
     let start = match config.offset_reset {
         OffsetReset::Earliest => log.exact_log_start_offset().map_err(|_| ErrorCode::LEADER_NOT_AVAILABLE)?.0,
         OffsetReset::Latest => end,
@@ -87,15 +90,15 @@ async fn load<H: ShareHost>(host: &Rc<H>, queue: &Queue<H::Disk>) -> Result<Shar
             found.map_err(|_| ErrorCode::KAFKA_STORAGE_ERROR)?.map_or(end, |found| found.offset.0.min(end))
         }
     };
-    let mut checked_epoch = queue.leader_epoch.0;
-    while queue.refresh(&**host) {
-        let found = log.end_offset_for_epoch(LeaderEpoch(checked_epoch), Some(queue.leader_epoch));
+    let mut checked_epoch = hosted.leader_epoch.0;
+    while hosted.refresh(&**host) {
+        let found = log.end_offset_for_epoch(LeaderEpoch(checked_epoch), Some(hosted.leader_epoch));
         let epoch_end = found.map_or(log.offsets().log_end_offset, |(_, end)| end).0;
         let initial =
-            ShareState { token: 0, leader_epoch: queue.leader_epoch.0, records: Ranges::new(start) };
+            ShareState { token: 0, leader_epoch: hosted.leader_epoch.0, records: Ranges::new(start) };
         let state = peers::send_to_coordinator(
             host,
-            &queue.group,
+            &hosted.group,
             log.id(),
             StateRequest::Load { initial, checked_epoch, epoch_end },
         )
@@ -110,59 +113,59 @@ async fn load<H: ShareHost>(host: &Rc<H>, queue: &Queue<H::Disk>) -> Result<Shar
 
 /// Persists state changes with one write in flight. Each write contains all changes since the previous one
 /// began.
-async fn write_changes<H: ShareHost>(host: Rc<H>, queue: Rc<Queue<H::Disk>>) {
-    while !queue.is_closed.get() {
-        let pending = queue.core.borrow_mut().as_mut().and_then(SharePartition::begin_write);
+async fn write_changes<H: ShareHost>(host: Rc<H>, hosted: Rc<HostedSharePartition<H::Disk>>) {
+    while !hosted.is_closed.get() {
+        let pending = hosted.core.borrow_mut().as_mut().and_then(SharePartition::begin_write);
         let Some(changes) = pending else {
-            queue.write_signal.wait().await;
+            hosted.write_signal.wait().await;
             continue;
         };
         let request = StateRequest::Write(ShareState {
-            token: queue.token.get(),
-            leader_epoch: queue.leader_epoch.0,
+            token: hosted.token.get(),
+            leader_epoch: hosted.leader_epoch.0,
             records: changes.clone(),
         });
-        let outcome = peers::send_to_coordinator(&host, &queue.group, queue.log.id(), request).await;
-        queue.is_write_failing.set(outcome.is_err());
+        let outcome = peers::send_to_coordinator(&host, &hosted.group, hosted.log.id(), request).await;
+        hosted.is_write_failing.set(outcome.is_err());
         match outcome {
             Ok(_) => {
-                queue.update(&*host, SharePartition::write_succeeded);
-                queue.written.notify_all();
+                hosted.update(&*host, SharePartition::write_succeeded);
+                hosted.written.notify_all();
             }
-            Err(ErrorCode::FENCED_STATE_EPOCH) => queue.close(&*host),
+            Err(ErrorCode::FENCED_STATE_EPOCH) => hosted.close(&*host),
             Err(code) => {
-                report_failure(&*host, &queue, code);
-                queue.update(&*host, |core| core.write_failed(&changes));
+                report_failure(&*host, &hosted, code);
+                hosted.update(&*host, |core| core.write_failed(&changes));
                 host.sleep(RETRY_BACKOFF).await;
             }
         }
     }
 }
 
-/// Runs the queue's timers, and wakes fetches when the log grows. Memory permitting, a queue without sessions
-/// stays loaded for its retry backoffs and dead letters.
-async fn run_timers<H: ShareHost>(host: Rc<H>, queue: Rc<Queue<H::Disk>>) {
+/// Runs the share partition's timers, and wakes fetches when the log grows. Memory permitting, a share
+/// partition without sessions stays loaded for its retry backoffs and dead letters.
+async fn run_timers<H: ShareHost>(host: Rc<H>, hosted: Rc<HostedSharePartition<H::Disk>>) {
     let mut validated_at = host.now_ms();
-    while queue.refresh(&*host) {
+    while hosted.refresh(&*host) {
         let now = host.now_ms();
-        queue.log.subscribe(&queue.timer);
-        queue.timer_at.set(now + CHECK_INTERVAL_MS);
-        queue.last_read_was_empty.set(false);
-        let is_unused = queue.update(&*host, |core| {
+        hosted.log.subscribe(&hosted.timer);
+        hosted.timer_at.set(now + CHECK_INTERVAL_MS);
+        hosted.last_read_was_empty.set(false);
+        let is_unused = hosted.update(&*host, |core| {
             if now - validated_at >= VALIDATION_INTERVAL_MS {
                 validated_at = now;
                 core.force_write();
             }
-            !queue.has_holders()
+            !hosted.has_holders()
                 && core.last_write() == core.durable_write()
-                && (core.in_flight() == 0 || host.queues().is_full())
+                && (core.in_flight() == 0 || host.share_partitions().is_full())
         });
         if is_unused == Some(true) {
-            return queue.close(&*host);
+            return hosted.close(&*host);
         }
         // Clear the signal that the update above has raised.
-        queue.timer.wait().now_or_never();
-        let wait_ms = (queue.timer_at.get() - now).max(1) as u64;
-        host.timeout(Duration::from_millis(wait_ms), queue.timer.wait()).await;
+        hosted.timer.wait().now_or_never();
+        let wait_ms = (hosted.timer_at.get() - now).max(1) as u64;
+        host.timeout(Duration::from_millis(wait_ms), hosted.timer.wait()).await;
     }
 }

@@ -52,7 +52,7 @@ pub enum AdmissionError {
     NotInTransaction,
     /// The producer is unknown to the coordinator or has a different epoch, or the request is invalid or
     /// exceeds a limit.
-    Fenced(ErrorCode),
+    Rejected(ErrorCode),
 }
 
 /// The transaction and partition of a batch that needs admission.
@@ -251,9 +251,9 @@ fn verdict(code: ErrorCode) -> Result<(), AdmissionError> {
     match code {
         ErrorCode::NONE => Ok(()),
         ErrorCode::INVALID_TXN_STATE => Err(AdmissionError::NotInTransaction),
-        ErrorCode::PRODUCER_FENCED => Err(AdmissionError::Fenced(ErrorCode::INVALID_PRODUCER_EPOCH)),
+        ErrorCode::PRODUCER_FENCED => Err(AdmissionError::Rejected(ErrorCode::INVALID_PRODUCER_EPOCH)),
         ErrorCode::INVALID_PRODUCER_ID_MAPPING | ErrorCode::INVALID_REQUEST | ErrorCode::POLICY_VIOLATION => {
-            Err(AdmissionError::Fenced(code))
+            Err(AdmissionError::Rejected(code))
         }
         // The coordinator is loading or unavailable, or the previous transaction's markers are still in
         // flight.
@@ -285,7 +285,7 @@ mod tests {
     fn transient_errors_are_retriable_and_others_reject_the_batch() {
         assert_eq!(verdict(ErrorCode::NONE), Ok(()));
         assert_eq!(verdict(ErrorCode::INVALID_TXN_STATE), Err(AdmissionError::NotInTransaction));
-        let fenced = AdmissionError::Fenced(ErrorCode::INVALID_PRODUCER_EPOCH);
+        let fenced = AdmissionError::Rejected(ErrorCode::INVALID_PRODUCER_EPOCH);
         assert_eq!(verdict(ErrorCode::PRODUCER_FENCED), Err(fenced));
         for code in [
             ErrorCode::CONCURRENT_TRANSACTIONS,

@@ -62,7 +62,7 @@ fn append_one<H: TransactionHost>(
         let key = (append.id, producer);
         let lowest_sequences = &host.transactions().lowest_sequences;
         let accepts_any_sequence = options.transaction_version < EPOCH_PER_TRANSACTION
-            && !matches!(verdict, Err(AdmissionError::Fenced(_)))
+            && !matches!(verdict, Err(AdmissionError::Rejected(_)))
             && !has_producer_state(&**host, key);
         let lowest = match accepts_any_sequence {
             true => lowest_sequences.borrow_mut().observe(key, sequence, host.now_ms()),
@@ -83,7 +83,7 @@ fn append_one<H: TransactionHost>(
             // This is the only error that all clients simply retry.
             Err(AdmissionError::Retriable) => AppendFailure::new(ErrorCode::NOT_ENOUGH_REPLICAS),
             Err(AdmissionError::NotInTransaction) => AppendFailure::new(not_in_transaction),
-            Err(AdmissionError::Fenced(code)) => AppendFailure::new(code),
+            Err(AdmissionError::Rejected(code)) => AppendFailure::new(code),
         };
         let rejected =
             host.append_rejections().guard(append.id, &append.records, || host.now_ms(), || Err(failure));

@@ -99,7 +99,7 @@ impl LogsHost for Shard {
         &self.moves
     }
 
-    fn coordinator_bytes(&self) -> usize {
+    fn memory_bytes_outside_store(&self) -> usize {
         let http_bytes = self.http.memory_bytes.get().map_or(0, |bytes| bytes() / self.broker.shard_count());
         self.groups.memory_bytes()
             + self.transactions.memory_bytes()

@@ -3,7 +3,7 @@
 use std::rc::Rc;
 use std::sync::Arc;
 
-use broker_engine::share::{DeadLetterError, Queues, ShareHost};
+use broker_engine::share::{DeadLetterError, HostedSharePartitions, ShareHost};
 use broker_runtime::budget::Budget;
 use coord::config::group::share::DEAD_LETTERS_ENABLED;
 use coord::security::AuthorizerConfig;
@@ -13,7 +13,7 @@ use protocol::messages::create_topics::{CreatableTopic, CreatableTopicConfig};
 use crate::shard::Shard;
 
 impl ShareHost for Shard {
-    fn queues(&self) -> &Queues<Self::Disk> {
+    fn share_partitions(&self) -> &HostedSharePartitions<Self::Disk> {
         &self.share_partitions
     }
 

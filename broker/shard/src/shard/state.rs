@@ -85,7 +85,7 @@ pub struct Shard {
     pub replication: Replication,
     pub groups: Groups<Shard>,
     /// Share partitions that this shard leads.
-    pub share_partitions: broker_engine::share::Queues<storage::disk::DirectDisk>,
+    pub share_partitions: broker_engine::share::HostedSharePartitions<storage::disk::DirectDisk>,
     /// Tiered storage.
     pub remote: broker_engine::remote::RemoteState<Shard>,
     pub transactions: Transactions<Shard>,

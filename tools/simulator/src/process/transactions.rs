@@ -100,7 +100,7 @@ fn admission_error(reason: AdmissionError) -> ErrorCode {
     match reason {
         AdmissionError::Retriable => ErrorCode::COORDINATOR_LOAD_IN_PROGRESS,
         AdmissionError::NotInTransaction => ErrorCode::TRANSACTION_ABORTABLE,
-        AdmissionError::Fenced(code) => code,
+        AdmissionError::Rejected(code) => code,
     }
 }
 

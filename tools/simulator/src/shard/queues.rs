@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use broker_engine::node::share_sessions::ShareSessions;
 use broker_engine::replication::Host;
-use broker_engine::share::{DeadLetterError, Queues, ShareHost};
+use broker_engine::share::{DeadLetterError, HostedSharePartitions, ShareHost};
 use broker_runtime::budget::Budget;
 use coord::security::AuthorizerConfig;
 
@@ -14,7 +14,7 @@ use super::Shard;
 const MEMORY_BYTES: u64 = 64 << 20;
 
 pub(super) struct ShareState {
-    queues: Queues<<Shard as Host>::Disk>,
+    partitions: HostedSharePartitions<<Shard as Host>::Disk>,
     sessions: ShareSessions,
     budget: Budget,
 }
@@ -22,7 +22,7 @@ pub(super) struct ShareState {
 impl Default for ShareState {
     fn default() -> Self {
         ShareState {
-            queues: Queues::new(MEMORY_BYTES),
+            partitions: HostedSharePartitions::new(MEMORY_BYTES),
             sessions: ShareSessions::new(usize::MAX, usize::MAX),
             budget: Budget::new(MEMORY_BYTES),
         }
@@ -42,8 +42,8 @@ impl Shard {
 }
 
 impl ShareHost for Shard {
-    fn queues(&self) -> &Queues<Self::Disk> {
-        &self.share.queues
+    fn share_partitions(&self) -> &HostedSharePartitions<Self::Disk> {
+        &self.share.partitions
     }
 
     fn response_budget(&self) -> &Budget {

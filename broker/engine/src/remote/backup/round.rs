@@ -31,7 +31,7 @@ const LOGGER: &str = "broker::remote";
 
 /// The initial time limit for pausing the coordinators. Doubles with each retry, up to
 /// `ATTEMPTS_BEFORE_PARTIAL` times.
-const PAUSE_MS: u32 = 100;
+const PAUSE_TIMEOUT_MS: u32 = 100;
 /// The number of failed attempts after which a partial point is accepted, unless the newest complete point is
 /// another owner's.
 pub(super) const ATTEMPTS_BEFORE_PARTIAL: u32 = 4;
@@ -73,7 +73,7 @@ pub(super) async fn run<H: RemoteHost>(
     let has_fallback = points.at(i64::MAX, false).is_none_or(|id| id.owner == owner);
     let allows_partial = attempt >= ATTEMPTS_BEFORE_PARTIAL && has_fallback;
     let (mut cuts, paused) =
-        cut_logs(host, &nodes, token, PAUSE_MS << attempt.min(ATTEMPTS_BEFORE_PARTIAL)).await;
+        cut_logs(host, &nodes, token, PAUSE_TIMEOUT_MS << attempt.min(ATTEMPTS_BEFORE_PARTIAL)).await;
     let time_ms = host.wall_clock_ms().0;
     cuts = prepared.into_iter().fold(Report::default(), Report::merge).merge(cuts).merge(paused.clone());
     let image = commit_barrier(host).await?;

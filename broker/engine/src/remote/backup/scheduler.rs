@@ -48,7 +48,8 @@ pub(in crate::remote) async fn run<H: RemoteHost>(host: Rc<H>) {
             // soon as the lease is acquired.
             Ok(()) if !has_backup && host.image().backup().is_some() => attempt = 0,
             Ok(()) => {
-                (due_ms, attempt) = (start_ms + (settings.listing_interval_ms() - settings.tick_ms / 2), 0)
+                (due_ms, attempt) =
+                    (start_ms + (settings.maintenance_interval_ms() - settings.tick_ms / 2), 0)
             }
             Err(error) if attempt >= round::ATTEMPTS_BEFORE_PARTIAL => {
                 remote.record_failure(host.now_ms(), "writing a restore point", &error)

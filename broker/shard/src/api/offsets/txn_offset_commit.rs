@@ -119,7 +119,7 @@ fn verification_error(reason: AdmissionError, version: i16) -> ErrorCode {
             ErrorCode::TRANSACTION_ABORTABLE
         }
         AdmissionError::NotInTransaction => ErrorCode::INVALID_TXN_STATE,
-        AdmissionError::Fenced(code) => code,
+        AdmissionError::Rejected(code) => code,
     }
 }
 

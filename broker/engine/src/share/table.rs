@@ -1,4 +1,4 @@
-//! The queues of one shard, their memory limit and their metrics.
+//! The share partitions of one shard, their memory limit and their metrics.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -12,22 +12,22 @@ use protocol::ErrorCode;
 use storage::TopicIdPartition;
 use storage::disk::Disk;
 
-use super::queue::Queue;
+use super::hosted_partition::HostedSharePartition;
 use super::{ShareHost, tasks};
 use crate::data::partitions::LeaderPartition;
 use crate::node::share_sessions::Holder;
 
 const LOGGER: &str = "broker::share";
-/// A shard's queues may use `1 / MEMORY_FRACTION` of its memory.
-const MEMORY_FRACTION: u64 = 16;
-/// Dead letters in flight may use `1 / DEAD_LETTER_MEMORY_FRACTION` of a shard's memory.
-const DEAD_LETTER_MEMORY_FRACTION: u64 = 64;
+/// A shard's share partitions may use `1 / MEMORY_DIVISOR` of its memory.
+const MEMORY_DIVISOR: u64 = 16;
+/// Dead letters in flight may use `1 / DEAD_LETTER_MEMORY_DIVISOR` of a shard's memory.
+const DEAD_LETTER_MEMORY_DIVISOR: u64 = 64;
 
-type GroupQueues<D> = BTreeMap<TopicIdPartition, Rc<Queue<D>>>;
+type GroupPartitions<D> = BTreeMap<TopicIdPartition, Rc<HostedSharePartition<D>>>;
 
 /// The share partitions that a shard has loaded.
-pub struct Queues<D: Disk> {
-    groups: RefCell<BTreeMap<Arc<str>, GroupQueues<D>>>,
+pub struct HostedSharePartitions<D: Disk> {
+    groups: RefCell<BTreeMap<Arc<str>, GroupPartitions<D>>>,
     pub(super) bytes: Cell<usize>,
     bytes_max: usize,
     /// The memory for dead letters in flight. Separate from the request budget, so that a slow dead-letter
@@ -39,13 +39,13 @@ pub struct Queues<D: Disk> {
     pub(super) state_failures: Counter,
 }
 
-impl<D: Disk> Queues<D> {
+impl<D: Disk> HostedSharePartitions<D> {
     pub fn new(shard_memory_bytes: u64) -> Self {
-        Queues {
+        HostedSharePartitions {
             groups: RefCell::default(),
             bytes: Cell::new(0),
-            bytes_max: (shard_memory_bytes / MEMORY_FRACTION) as usize,
-            dead_letter_budget: Budget::new(shard_memory_bytes / DEAD_LETTER_MEMORY_FRACTION),
+            bytes_max: (shard_memory_bytes / MEMORY_DIVISOR) as usize,
+            dead_letter_budget: Budget::new(shard_memory_bytes / DEAD_LETTER_MEMORY_DIVISOR),
             events: Default::default(),
             dead_letters: Counter::default(),
             dead_letter_failures: Counter::default(),
@@ -53,7 +53,7 @@ impl<D: Disk> Queues<D> {
         }
     }
 
-    /// Returns the estimated memory of all queues.
+    /// Returns the estimated memory of all share partitions.
     pub fn memory_bytes(&self) -> usize {
         self.bytes.get()
     }
@@ -62,17 +62,19 @@ impl<D: Disk> Queues<D> {
         self.bytes.get() >= self.bytes_max
     }
 
-    pub(super) fn get(&self, group: &str, id: &TopicIdPartition) -> Option<Rc<Queue<D>>> {
+    pub(super) fn get(&self, group: &str, id: &TopicIdPartition) -> Option<Rc<HostedSharePartition<D>>> {
         self.groups.borrow().get(group)?.get(id).cloned()
     }
 
-    pub(super) fn for_group(&self, group: &str) -> Vec<Rc<Queue<D>>> {
+    pub(super) fn for_group(&self, group: &str) -> Vec<Rc<HostedSharePartition<D>>> {
         self.groups.borrow().get(group).into_iter().flat_map(BTreeMap::values).cloned().collect()
     }
 
     pub(super) fn remove(&self, group: &str, id: &TopicIdPartition) {
         let mut groups = self.groups.borrow_mut();
-        if groups.get_mut(group).is_some_and(|queues| queues.remove(id).is_some() && queues.is_empty()) {
+        if groups.get_mut(group).is_some_and(|share_partitions| {
+            share_partitions.remove(id).is_some() && share_partitions.is_empty()
+        }) {
             groups.remove(group);
         }
     }
@@ -103,10 +105,15 @@ impl<D: Disk> Queues<D> {
             samples.counter(name, help, &[], counter.get());
         }
         let groups = self.groups.borrow();
-        let queues = || groups.values().flat_map(BTreeMap::values);
-        let in_flight: i64 = queues().filter_map(|queue| queue.inspect(|core| core.in_flight())).sum();
+        let share_partitions = || groups.values().flat_map(BTreeMap::values);
+        let in_flight: i64 =
+            share_partitions().filter_map(|hosted| hosted.inspect(|core| core.in_flight())).sum();
         for (name, help, value) in [
-            ("broker_share_partitions", "Share partitions that are loaded.", queues().count() as f64),
+            (
+                "broker_share_partitions",
+                "Share partitions that are loaded.",
+                share_partitions().count() as f64,
+            ),
             (
                 "broker_share_unfinished_records",
                 "Records that are locked, or wait for a retry or a dead letter.",
@@ -123,40 +130,44 @@ impl<D: Disk> Queues<D> {
     }
 }
 
-/// Attaches a session to a partition's queue. Creates the queue and starts loading it if necessary.
+/// Attaches a session to a share partition. Creates it and starts loading it if necessary.
 pub(super) fn attach<H: ShareHost>(
     host: &Rc<H>,
     holder: &Holder,
     partition: LeaderPartition,
-) -> Result<Rc<Queue<H::Disk>>, ErrorCode> {
-    let queues = host.queues();
-    let queue = match queues.get(&holder.group, &partition.id).filter(|queue| queue.refresh(&**host)) {
-        Some(queue) => queue,
-        None if queues.is_full() => {
-            queues.state_failures.increment();
+) -> Result<Rc<HostedSharePartition<H::Disk>>, ErrorCode> {
+    let share_partitions = host.share_partitions();
+    let hosted = match share_partitions
+        .get(&holder.group, &partition.id)
+        .filter(|hosted| hosted.refresh(&**host))
+    {
+        Some(hosted) => hosted,
+        None if share_partitions.is_full() => {
+            share_partitions.state_failures.increment();
             broker_log::warn!(
-                limit_bytes = queues.bytes_max,
+                limit_bytes = share_partitions.bytes_max,
                 "share partitions have reached their memory limit; raise the memory setting"
             );
             return Err(ErrorCode::UNKNOWN_SERVER_ERROR);
         }
         None => {
             let log = host.store().partition(&partition.id).ok_or(ErrorCode::NOT_LEADER_OR_FOLLOWER)?;
-            let queue = Rc::new(Queue::new(Arc::clone(&holder.group), log, partition.leader_epoch));
-            queues
+            let hosted =
+                Rc::new(HostedSharePartition::new(Arc::clone(&holder.group), log, partition.leader_epoch));
+            share_partitions
                 .groups
                 .borrow_mut()
                 .entry(Arc::clone(&holder.group))
                 .or_default()
-                .insert(partition.id, Rc::clone(&queue));
-            if !queue.refresh(&**host) {
+                .insert(partition.id, Rc::clone(&hosted));
+            if !hosted.refresh(&**host) {
                 return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER);
             }
-            queue.add_holder(&**host, holder);
-            host.spawn(Box::pin(tasks::run(Rc::clone(host), Rc::clone(&queue))));
-            queue
+            hosted.add_holder(&**host, holder);
+            host.spawn(Box::pin(tasks::run(Rc::clone(host), Rc::clone(&hosted))));
+            hosted
         }
     };
-    queue.add_holder(&**host, holder);
-    queue.load_error.get().map_or(Ok(queue), Err)
+    hosted.add_holder(&**host, holder);
+    hosted.load_error.get().map_or(Ok(hosted), Err)
 }

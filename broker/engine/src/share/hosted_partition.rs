@@ -18,22 +18,23 @@ use storage::{LeaderEpoch, MonotonicMs, PartitionLog, WakeSignal};
 use super::ShareHost;
 use crate::node::share_sessions::Holder;
 
-/// The estimated memory of a queue with its tasks, and of each of its sessions.
-const QUEUE_BYTES: usize = 8 << 10;
+/// The estimated memory of a share partition with its tasks, and of each of its sessions.
+const PARTITION_BYTES: usize = 8 << 10;
 const HOLDER_BYTES: usize = 96;
-/// The limit on a queue's in-flight records while the shard's queues are at their memory limit.
+/// The limit on a share partition's in-flight records while the shard's share partitions are at their memory
+/// limit.
 const IN_FLIGHT_MAX_WHEN_FULL: i64 = 100;
 /// The time that a woken fetch has to acquire records before the next one is woken. Fetches are woken one at
 /// a time.
 const HANDOFF_MS: i64 = 5;
 
-pub(super) struct Queue<D: Disk> {
+pub(super) struct HostedSharePartition<D: Disk> {
     pub group: Arc<str>,
     pub log: PartitionLog<D>,
     pub leader_epoch: LeaderEpoch,
-    /// `None` while the queue is loading, and after it is closed.
+    /// `None` while the share partition is loading, and after it is closed.
     pub core: RefCell<Option<SharePartition>>,
-    /// The error returned to fetches if the queue cannot be loaded.
+    /// The error returned to fetches if the share partition cannot be loaded.
     pub load_error: Cell<Option<ErrorCode>>,
     /// The fencing token of the loaded state.
     pub token: Cell<i64>,
@@ -52,22 +53,23 @@ pub(super) struct Queue<D: Disk> {
     /// Serializes the reads of fetches.
     pub read_lock: tokio::sync::Mutex<()>,
     /// The number of the last durable state write. Kept outside `core`, because pending acknowledgements read
-    /// it after the queue is closed.
+    /// it after the share partition is closed.
     pub durable_write: Cell<u64>,
-    /// Notified when a write succeeds or the queue is closed.
+    /// Notified when a write succeeds or the share partition is closed.
     pub written: Notify,
     pub write_signal: WakeSignal,
     pub timer: Rc<WakeSignal>,
     /// When the timer task wakes next.
     pub timer_at: Cell<MonotonicMs>,
-    /// The metadata offset and the value of `Queues::is_full` when the config was last computed.
+    /// The metadata offset and the value of `HostedSharePartitions::is_full` when the config was last
+    /// computed.
     configured_for: Cell<Option<(i64, bool)>>,
     bytes: Cell<usize>,
 }
 
-impl<D: Disk> Queue<D> {
+impl<D: Disk> HostedSharePartition<D> {
     pub(crate) fn new(group: Arc<str>, log: PartitionLog<D>, leader_epoch: LeaderEpoch) -> Self {
-        Queue {
+        HostedSharePartition {
             group,
             log,
             leader_epoch,
@@ -108,7 +110,7 @@ impl<D: Disk> Queue<D> {
             let result = update(core);
             deadline = core.tick(now);
             core.skip_deleted(self.log.offsets().log_start_offset.0);
-            host.queues()
+            host.share_partitions()
                 .events
                 .iter()
                 .zip(core.take_events())
@@ -133,13 +135,13 @@ impl<D: Disk> Queue<D> {
         let bytes = match self.is_closed.get() {
             true => 0,
             false => {
-                QUEUE_BYTES
+                PARTITION_BYTES
                     + self.group.len()
                     + HOLDER_BYTES * self.holders.borrow().len()
                     + self.inspect(SharePartition::bytes).unwrap_or(0)
             }
         };
-        host.queues().bytes.update(|total| total + bytes - self.bytes.replace(bytes));
+        host.share_partitions().bytes.update(|total| total + bytes - self.bytes.replace(bytes));
     }
 
     /// Wakes the longest-waiting fetch if there are records for it. Returns when to try the next one.
@@ -210,13 +212,13 @@ impl<D: Disk> Queue<D> {
     pub(crate) fn config(&self, host: &impl ShareHost) -> ShareConfig {
         let mut config =
             ShareConfig::from_configs(host.image().group_configs(&self.group), host.groups().config());
-        if host.queues().is_full() {
+        if host.share_partitions().is_full() {
             config.max_in_flight = config.max_in_flight.min(IN_FLIGHT_MAX_WHEN_FULL);
         }
         config
     }
 
-    /// Applies changes of leadership and configs. Returns whether the queue is still open.
+    /// Applies changes of leadership and configs. Returns whether the share partition is still open.
     pub(crate) fn refresh(&self, host: &impl ShareHost<Disk = D>) -> bool {
         let (image, id) = (host.image(), self.log.id());
         let state = image.partition(id);
@@ -231,19 +233,19 @@ impl<D: Disk> Queue<D> {
         if !is_leader || host.is_closing() {
             self.close(host);
         }
-        let config_inputs = Some((image.next_offset(), host.queues().is_full()));
+        let config_inputs = Some((image.next_offset(), host.share_partitions().is_full()));
         if self.configured_for.replace(config_inputs) != config_inputs {
             self.update(host, |core| core.set_config(self.config(host), host.now_ms()));
         }
         !self.is_closed.get()
     }
 
-    /// Unloads the queue. The next fetch reloads the stored state.
+    /// Unloads the share partition. The next fetch reloads the stored state.
     pub(crate) fn close(&self, host: &impl ShareHost) {
         if self.is_closed.replace(true) {
             return;
         }
-        host.queues().remove(&self.group, &self.log.id());
+        host.share_partitions().remove(&self.group, &self.log.id());
         self.core.take();
         self.update_memory_usage(host);
         self.wake_all();
