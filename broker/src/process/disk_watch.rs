@@ -78,7 +78,7 @@ pub(super) fn find_hung(paths: Vec<PathBuf>, timeout: Duration) -> io::Result<Ve
     Ok(pending)
 }
 
-/// Checks each directory periodically until the process exits. Calls `on_failure` with the index of a
+/// Checks each directory periodically until it fails. Calls `on_failure` with the index of a
 /// directory that fails or hangs, and the reason.
 pub(super) fn start(
     checks: Vec<(PathBuf, impl FnMut() -> Result<(), String> + Send + 'static)>,

@@ -30,8 +30,8 @@ pub(crate) struct ResourcePlan {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct ShardPlacement {
     pub cores: Vec<usize>,
-    /// Whether each shard is pinned to its core. With fewer shards than cores, placement is left to the
-    /// scheduler, because other processes would choose the same cores.
+    /// Whether each shard is pinned to its core. With fewer shards than cores and no `--cores` list,
+    /// placement is left to the scheduler, because other processes would choose the same cores.
     pub are_pinned: bool,
 }
 

@@ -53,8 +53,8 @@ fn fit(MergedConfig { config, origins }: &mut MergedConfig, total_bytes: u64, sh
     }
 }
 
-/// The largest journal file size that leaves the reserve free, but at least the minimum size and the size of
-/// reusable files. A changed shard count needs new journals in addition to the old ones.
+/// The largest power-of-two journal file size that leaves the reserve free, but at least the minimum size and
+/// the size of reusable files. A changed shard count needs new journals in addition to the old ones.
 fn affordable_file_bytes(headroom_bytes: u64, shards: usize, reusable_bytes: Option<u64>) -> u64 {
     let bytes = (headroom_bytes / shards as u64 / JOURNAL_FILES_MIN).max(JOURNAL_FILE_BYTES_MIN);
     // Changing the size of existing files needs space too.

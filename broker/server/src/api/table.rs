@@ -2,8 +2,8 @@
 //!
 //! `docs/reference/requests.md` has the same list for users. The maximum versions are those of Kafka 4.4.
 //! Clients infer the broker's version from them, so an API is supported completely or not at all. The minimum
-//! versions are those of Kafka 3.9, because clients older than Kafka 2.1 use the versions that Kafka 4
-//! removed (KIP-896).
+//! versions are generally those of Kafka 3.9, because clients older than Kafka 2.1 use the versions that
+//! Kafka 4 removed (KIP-896).
 
 use coord::security::{Operation, ResourceType};
 use protocol::ApiKey;

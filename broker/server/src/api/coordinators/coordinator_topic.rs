@@ -123,7 +123,8 @@ fn transactions_topic(config: &Config, brokers: usize) -> NewTopic {
     }
 }
 
-/// As Kafka creates it (`GroupCoordinatorService.groupMetadataTopicConfigs`).
+/// As in Kafka (`GroupCoordinatorService.groupMetadataTopicConfigs`), but a replication factor of -1 means
+/// one replica per broker, up to three.
 fn offsets_topic(config: &Config, brokers: usize) -> NewTopic {
     let configs = [
         ("cleanup.policy", "compact".to_owned()),

@@ -113,8 +113,8 @@ pub(crate) fn amend_response(
     }
 }
 
-/// Authorizes a deletion. The error for a topic id includes the name only if the client may describe the
-/// topic.
+/// Authorizes a deletion, and protects the topics of the tiering catalog, the schemas and the znodes. The
+/// error for a topic id includes the name only if the client may describe the topic.
 fn authorize(
     call: &Call,
     image: &MetadataImage,
