@@ -96,7 +96,7 @@ async fn identify_all(
                     Err(error) => missing.push(format!("{address}: {error}")),
                 }
             }
-            if signals::is_stop_pending() {
+            if signals::take_stop_signal() {
                 broker_log::info!("shutdown requested during startup");
                 std::process::exit(0);
             }

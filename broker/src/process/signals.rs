@@ -29,7 +29,7 @@ pub fn forward(events: mpsc::Sender<Event>) -> io::Result<()> {
 }
 
 /// Consumes a pending stop signal, and returns whether there was one. For use before [`forward`].
-pub(super) fn is_stop_pending() -> bool {
+pub(super) fn take_stop_signal() -> bool {
     let immediately = libc::timespec { tv_sec: 0, tv_nsec: 0 };
     // SAFETY: the set and the timeout outlive the call, and the `siginfo` pointer may be null.
     unsafe { libc::sigtimedwait(&stop_signals(), std::ptr::null_mut(), &immediately) > 0 }

@@ -101,7 +101,7 @@ impl<D: Disk> PartitionLog<D> {
         }
         // Batches that bypass the journal are readable already, so followers write them concurrently with the
         // leader.
-        let bypassing = state.tail.iter_from(end).take_while(|batch| batch.has_own_buffer());
+        let bypassing = state.tail.iter_from(end).take_while(|batch| batch.bypassed_journal());
         bypassing.last().map_or(end, |batch| batch.end_offset())
     }
 

@@ -14,7 +14,7 @@ pub struct TailBatch {
     pub max_timestamp: i64,
     /// The offset of the batch's last record minus `base_offset`.
     pub last_offset_delta: u32,
-    /// The byte position in the commit buffer, or a value from [`own_buffer_location`].
+    /// The byte position in the commit buffer, or a value from [`bypass_location`].
     pub location: u32,
     /// The size in bytes.
     pub size: u32,
@@ -29,22 +29,22 @@ pub(crate) fn whole_seconds(time: WallClockMs) -> u32 {
 }
 
 /// The flag in [`TailBatch::location`] for a batch that bypassed the journal.
-const OWN_BUFFER: u32 = 1 << 31;
+const BYPASS_FLAG: u32 = 1 << 31;
 
 /// Encodes the location of the `number`-th bypassed batch of a commit.
-pub(crate) fn own_buffer_location(number: usize) -> u32 {
-    OWN_BUFFER | number as u32
+pub(crate) fn bypass_location(number: usize) -> u32 {
+    BYPASS_FLAG | number as u32
 }
 
-/// The inverse of [`own_buffer_location`]. `None` for a position in the commit buffer.
-pub(crate) fn own_buffer_number(location: u32) -> Option<usize> {
-    (location & OWN_BUFFER != 0).then_some((location & !OWN_BUFFER) as usize)
+/// The inverse of [`bypass_location`]. `None` for a position in the commit buffer.
+pub(crate) fn bypass_number(location: u32) -> Option<usize> {
+    (location & BYPASS_FLAG != 0).then_some((location & !BYPASS_FLAG) as usize)
 }
 
 impl TailBatch {
     /// Whether the batch bypassed the journal, and is therefore not in its commit's buffer.
-    pub(crate) fn has_own_buffer(&self) -> bool {
-        own_buffer_number(self.location).is_some()
+    pub(crate) fn bypassed_journal(&self) -> bool {
+        bypass_number(self.location).is_some()
     }
 
     /// The append time, in milliseconds since the epoch.

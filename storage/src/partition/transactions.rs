@@ -135,14 +135,14 @@ impl Transactions {
         now_ms: i64,
     ) {
         let start = before.as_ref().and_then(|entry| entry.transaction_start);
-        let is_committed = batch.base_offset < high_watermark;
+        let is_replicated = batch.base_offset < high_watermark;
         match (batch.kind, start) {
             (BatchKind::Plain, _) | (BatchKind::Transactional, Some(_)) => return,
             (BatchKind::Transactional, None) => {
                 let open = UnstableTransaction::Open { producer_id: batch.producer_id, since_ms: now_ms };
                 self.unstable.insert(batch.base_offset, open);
             }
-            (BatchKind::Marker(_), Some(start)) if is_committed => {
+            (BatchKind::Marker(_), Some(start)) if is_replicated => {
                 self.unstable.remove(&start);
             }
             (BatchKind::Marker(_), Some(start)) => {
@@ -162,7 +162,7 @@ impl Transactions {
                 last_stable_offset,
             });
         }
-        if !is_committed {
+        if !is_replicated {
             self.undo.push_back(UndoEntry {
                 offset: batch.base_offset,
                 producer_id: batch.producer_id,

@@ -5,17 +5,17 @@ use crate::disk::{BLOCK, Disk, DiskFile, DiskResult, block_align};
 /// Writes `bytes` at `position`, preserving the rest of the first and last blocks. The file does not grow
 /// beyond the end of `bytes`. The caller must prevent concurrent writes to the file.
 pub(crate) async fn fill<D: Disk>(disk: &D, file: &D::File, position: u64, bytes: &[u8]) -> DiskResult<()> {
-    let lead = (position % BLOCK as u64) as usize;
-    let (start, end) = (position - lead as u64, lead + bytes.len());
+    let block_offset = (position % BLOCK as u64) as usize;
+    let (start, end) = (position - block_offset as u64, block_offset + bytes.len());
     let (last_block, mut len) = (end - end % BLOCK, block_align(end));
     let (mut buffer, file_bytes) = (disk.alloc(len), file.len().await?);
-    buffer[..lead].fill(0);
+    buffer[..block_offset].fill(0);
     buffer[end..len].fill(0);
-    if lead > 0 {
-        let head = file.read_at(start, lead).await?;
+    if block_offset > 0 {
+        let head = file.read_at(start, block_offset).await?;
         buffer[..head.len()].copy_from_slice(&head);
     }
-    buffer[lead..end].copy_from_slice(bytes);
+    buffer[block_offset..end].copy_from_slice(bytes);
     if last_block < end {
         let tail = file.read_at(start + last_block as u64, BLOCK).await?;
         let (old, after) = tail.split_at((end - last_block).min(tail.len()));

@@ -594,7 +594,7 @@ impl<D: Disk> ShardStore<D> {
         let read_ahead = shared.read_ahead.borrow().stats();
         let mut stats = StoreStats {
             stray_partitions: self.stray_partitions(),
-            cache_bytes: shared.cache.borrow().retained_bytes(),
+            cache_bytes: shared.cache.borrow().charged_bytes(),
             pinned_bytes: shared.cache.borrow().pinned_bytes(),
             max_producers: shared.config.max_producers,
             rejected_producer_batches: counters.rejected_producer_batches.get(),

@@ -432,7 +432,7 @@ impl<D: Disk> Shared<D> {
         self.evicted_at_bytes.set(self.counters.appended_bytes.get());
         let waiting = self.journal.pressure().waiting_bytes as usize;
         let state = self.producers.bytes() + self.external_bytes.get();
-        let cached = self.cache.borrow().retained_bytes();
+        let cached = self.cache.borrow().charged_bytes();
         let read_ahead = self.read_ahead.borrow().stats().bytes;
         // Other segment reads and writes, and evicted buffers of which an unsent response still holds a
         // slice.

@@ -332,7 +332,7 @@ impl<D: Disk> LogInner<D> {
     fn record_cache_miss(&self, state: &LogState, from: Offset) {
         let Some(first) = state.tail.first_offset() else { return };
         let ratio = (state.log_end - from) as f64 / (state.log_end - first) as f64;
-        let lag_bytes = (self.shared.cache.borrow().retained_bytes() as f64 * ratio) as usize;
+        let lag_bytes = (self.shared.cache.borrow().charged_bytes() as f64 * ratio) as usize;
         if lag_bytes <= self.shared.config.cache_bytes {
             self.shared.cache_demand.borrow_mut().record_read(lag_bytes);
         }

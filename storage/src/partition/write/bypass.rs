@@ -11,7 +11,7 @@ use crate::partition::error::AppendError;
 use crate::partition::log::LogInner;
 use crate::partition::segment::NextBatch;
 use crate::partition::state::LogState;
-use crate::partition::tail::{TailBatch, own_buffer_location};
+use crate::partition::tail::{TailBatch, bypass_location};
 use crate::store::read::cache::{BypassedBatch, LargeBatchBuffer};
 use crate::store::shared::{StoreFlags, add};
 use crate::types::Offset;
@@ -86,7 +86,7 @@ impl<D: Disk> LogInner<D> {
             Bypass::Large => self.align_batch(state, planned, header, batch, patch),
             Bypass::Grouped => (shared.large_batches.pack(&shared.disk, batch, patch), None),
         };
-        if let Some(last) = state.tail.last().filter(|last| !last.has_own_buffer()) {
+        if let Some(last) = state.tail.last().filter(|last| !last.bypassed_journal()) {
             // The previous batch can be written to the segment only after its commit has started, so that
             // commit must not be the one held for this batch.
             shared.journal.seal_through(CommitSeq(last.commit));
@@ -96,7 +96,7 @@ impl<D: Disk> LogInner<D> {
         let commit = shared.journal.add_entry(&entry, Durability::Sync, &[&summary], |_| {})?.commit;
         shared.journal.hold(commit);
         let number = shared.cache.borrow().large_batch_count(commit.0);
-        let location = Location { start: own_buffer_location(number), len: batch.len() as u32 };
+        let location = Location { start: bypass_location(number), len: batch.len() as u32 };
         Ok(Some(StagedLargeBatch { added: AddedEntry { commit, location }, bypass, end, buffer }))
     }
 
@@ -143,7 +143,7 @@ impl<D: Disk> LogInner<D> {
         (
             BypassedBatch::Aligned(LargeBatchBuffer {
                 data: buffer,
-                lead: block_offset,
+                block_offset,
                 bytes: batch.len(),
                 position,
             }),

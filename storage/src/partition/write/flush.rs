@@ -296,11 +296,11 @@ impl<D: Disk> LogInner<D> {
         let active = *self.state.borrow().segments.last().expect("a roll has opened a segment");
         assert_eq!(buffer.position, Some(active.size), "the buffer is aligned for this position");
         let file = self.active_file(mode, active.base_offset).await?;
-        let end = buffer.lead + buffer.bytes;
+        let end = buffer.block_offset + buffer.bytes;
         self.preallocate(&file, active.size + buffer.bytes as u64).await?;
         let len = block_align(end);
         let _permit = self.acquire_io_permit(mode, len).await;
-        let start = active.size - buffer.lead as u64;
+        let start = active.size - buffer.block_offset as u64;
         file.write_at(start, &buffer.data, len).await?;
         self.on_written(&[(*batch, buffer.batch())], start + len as u64, len);
         Ok(Bytes::copy_from_slice(&buffer.data.slice(end - end % BLOCK..end)))

@@ -6,7 +6,7 @@
 //! so a consumer that reads from the beginning cannot evict the hot tail. Small batches of many partitions
 //! share a commit's buffer, so no small batch occupies a large buffer alone.
 
-use crate::{disk::FrozenBuf, journal::FileSeq, partition::tail::own_buffer_number};
+use crate::{disk::FrozenBuf, journal::FileSeq, partition::tail::bypass_number};
 use bytes::Bytes;
 use std::collections::VecDeque;
 
@@ -23,7 +23,7 @@ struct CachedCommit {
     /// Batches that bypassed the journal. The commit holds only references to them.
     large_batches: Vec<BypassedBatch>,
     /// The memory charged for `data` and `large_batches`: the full capacity of their buffers.
-    retained_bytes: usize,
+    charged_bytes: usize,
     /// Logs with a batch in this commit, each once.
     touched: Vec<LogIndex>,
 }
@@ -34,7 +34,7 @@ pub struct LargeBatchBuffer {
     /// The whole blocks that contain the batch.
     pub data: FrozenBuf,
     /// The position of the batch within the first block.
-    pub lead: usize,
+    pub block_offset: usize,
     /// The size of the batch.
     pub bytes: usize,
     /// The position of the batch in the segment; `None` if the preceding bytes of the first block do not
@@ -45,7 +45,7 @@ pub struct LargeBatchBuffer {
 impl LargeBatchBuffer {
     /// The batch without the surrounding padding.
     pub fn batch(&self) -> Bytes {
-        self.data.slice(self.lead..self.lead + self.bytes)
+        self.data.slice(self.block_offset..self.block_offset + self.bytes)
     }
 }
 
@@ -70,7 +70,7 @@ impl BypassedBatch {
         }
     }
 
-    fn retained_bytes(&self) -> usize {
+    fn charged_bytes(&self) -> usize {
         match self {
             Self::Aligned(buffer) => buffer.data.capacity(),
             Self::Packed { batch, skipped_bytes } => batch.len() + skipped_bytes,
@@ -90,7 +90,7 @@ pub struct Eviction {
 #[derive(Debug, Default)]
 pub struct CommitCache {
     commits: VecDeque<CachedCommit>,
-    retained_bytes: usize,
+    charged_bytes: usize,
     pinned_bytes: usize,
     released: u64,
 }
@@ -108,7 +108,7 @@ impl CommitCache {
                     data: None,
                     location: None,
                     large_batches: Vec::new(),
-                    retained_bytes: 0,
+                    charged_bytes: 0,
                     touched: vec![log],
                 });
             }
@@ -117,14 +117,14 @@ impl CommitCache {
 
     /// Stores the final bytes of commit `seq`, which makes them readable. A commit that touched no log is not
     /// cached.
-    pub fn freeze(&mut self, seq: u64, data: Bytes, retained_bytes: usize) {
+    pub fn freeze(&mut self, seq: u64, data: Bytes, charged_bytes: usize) {
         if let Some(i) = self.find(seq) {
             let commit = &mut self.commits[i];
             assert!(commit.data.is_none(), "a commit is frozen once");
             commit.data = Some(data);
-            commit.retained_bytes += retained_bytes;
-            self.retained_bytes += retained_bytes;
-            self.pinned_bytes += retained_bytes;
+            commit.charged_bytes += charged_bytes;
+            self.charged_bytes += charged_bytes;
+            self.pinned_bytes += charged_bytes;
         }
     }
 
@@ -151,15 +151,15 @@ impl CommitCache {
     /// Caches a bypassed batch that commit `seq` references. `touch` must have been called for its log.
     pub fn put_large_batch(&mut self, seq: u64, batch: BypassedBatch) {
         let i = self.find(seq).expect("a log was touched by the commit");
-        let bytes = batch.retained_bytes();
-        self.commits[i].retained_bytes += bytes;
-        self.retained_bytes += bytes;
+        let bytes = batch.charged_bytes();
+        self.commits[i].charged_bytes += bytes;
+        self.charged_bytes += bytes;
         self.pinned_bytes += bytes;
         self.commits[i].large_batches.push(batch);
     }
 
     fn bypassed_batch(&self, seq: u64, at: u32) -> Option<&BypassedBatch> {
-        let number = own_buffer_number(at)?;
+        let number = bypass_number(at)?;
         self.commits[self.find(seq)?].large_batches.get(number)
     }
 
@@ -173,7 +173,7 @@ impl CommitCache {
 
     /// A slice of commit `seq`, if it is frozen and still cached, or the bypassed batch that `at` refers to.
     pub fn slice(&self, seq: u64, at: u32, len: u32) -> Option<Bytes> {
-        if own_buffer_number(at).is_some() {
+        if bypass_number(at).is_some() {
             return self.bypassed_batch(seq, at).map(BypassedBatch::batch);
         }
         let data = self.commits[self.find(seq)?].data.as_ref()?;
@@ -182,7 +182,7 @@ impl CommitCache {
 
     /// Estimates the cached bytes of commit `seq` and all later commits.
     pub fn bytes_from(&self, seq: u64) -> usize {
-        self.find(seq).map_or(0, |i| self.retained_bytes / self.commits.len() * (self.commits.len() - i))
+        self.find(seq).map_or(0, |i| self.charged_bytes / self.commits.len() * (self.commits.len() - i))
     }
 
     /// The logs that commit `seq` touched.
@@ -197,7 +197,7 @@ impl CommitCache {
         let pinned = self.commits.iter().skip_while(|c| c.seq <= self.released);
         pinned
             .map(|c| {
-                sum += c.retained_bytes;
+                sum += c.charged_bytes;
                 (c.seq, sum)
             })
             .find(|(_, sum)| *sum >= bytes)
@@ -208,27 +208,27 @@ impl CommitCache {
     pub fn release(&mut self, up_to: u64) {
         let newly_released =
             self.commits.iter().skip_while(|c| c.seq <= self.released).take_while(|c| c.seq <= up_to);
-        self.pinned_bytes -= newly_released.map(|c| c.retained_bytes).sum::<usize>();
+        self.pinned_bytes -= newly_released.map(|c| c.charged_bytes).sum::<usize>();
         self.released = self.released.max(up_to);
     }
 
     /// Evicts released commits, oldest first, until at most `limit_bytes` remain. Returns the affected logs.
     pub fn evict(&mut self, limit_bytes: usize) -> Vec<Eviction> {
         let mut evicted = Vec::new();
-        while self.retained_bytes > limit_bytes
+        while self.charged_bytes > limit_bytes
             && let Some(front) = self.commits.front()
             && front.seq <= self.released
         {
             let commit = self.commits.pop_front().expect("front exists");
-            self.retained_bytes -= commit.retained_bytes;
+            self.charged_bytes -= commit.charged_bytes;
             evicted.extend(commit.touched.into_iter().map(|log| Eviction { log, up_to: commit.seq }));
         }
         evicted
     }
 
     /// The total size of the cached buffers.
-    pub fn retained_bytes(&self) -> usize {
-        self.retained_bytes
+    pub fn charged_bytes(&self) -> usize {
+        self.charged_bytes
     }
 
     /// The size of the buffers that cannot be evicted because their batches are not in segments yet.
@@ -278,7 +278,7 @@ mod tests {
         c.touch(6, 1);
         assert!(c.slice(6, 0, 1).is_none(), "not frozen yet");
         c.freeze(7, Bytes::new(), 1000);
-        assert_eq!(c.retained_bytes(), 512, "a commit without batches is not kept");
+        assert_eq!(c.charged_bytes(), 512, "a commit without batches is not kept");
     }
 
     #[test]
@@ -291,7 +291,7 @@ mod tests {
         assert_eq!(c.pinned_bytes(), 256);
         assert_eq!(c.evict(400), [Eviction { log: 1, up_to: 1 }, Eviction { log: 9, up_to: 1 }]);
         assert_eq!(c.evict(0), [Eviction { log: 2, up_to: 2 }, Eviction { log: 9, up_to: 2 }]);
-        assert_eq!((c.retained_bytes(), c.len()), (256, 2));
+        assert_eq!((c.charged_bytes(), c.len()), (256, 2));
         c.release(5);
         assert_eq!(c.pinned_bytes(), 0);
         c.release(5);

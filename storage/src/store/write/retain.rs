@@ -132,7 +132,7 @@ impl<D: Disk> LogInner<D> {
         for batch in state.tail.iter_from(state.written_end) {
             let index_entries = state.active_index.len() + batches.len();
             // Without timestamps, a segment's age is the modification time of its file.
-            if batch.has_own_buffer()
+            if batch.bypassed_journal()
                 || batch.max_timestamp < 0
                 || segment::should_roll(
                     &active,
