@@ -84,7 +84,7 @@ impl World {
         self.oracle.count("damaged data directories", 1);
     }
 
-    /// Flips a byte of a committed batch on one electable replica or, with `on_all`, of a different batch on
+    /// Flips a bit of a committed batch on one electable replica or, with `on_all`, of a different batch on
     /// each.
     pub(super) fn flip_bytes(&mut self, on_all: bool) {
         let partitions: Vec<_> = self.partitions().map(|(id, state)| (id, state.clone())).collect();

@@ -417,7 +417,8 @@ impl Oracle {
         self.count("deletions acknowledged", 1);
     }
 
-    /// Checks that a replica's log start offset has not passed the requested deletions.
+    /// Checks that a replica's log start offset has not passed the requested deletions, unless the partition
+    /// is tiered.
     pub(crate) fn check_log_start(&mut self, id: TopicIdPartition, node: BrokerId, start: Offset) {
         let deleted_below = self.histories.get(&id).map_or(Offset::ZERO, |history| history.deleted_below);
         if start > deleted_below && !self.is_tiered(id) {

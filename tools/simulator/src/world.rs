@@ -427,7 +427,7 @@ impl World {
         }
     }
 
-    /// Starts a process on a node's existing disks.
+    /// Starts a process on a node's existing disks, unless one is running or the node is held down.
     pub(super) fn start(&mut self, index: usize) {
         if self.nodes[index].process.is_some() || self.held_down == Some(index) {
             return;

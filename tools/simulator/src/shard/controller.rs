@@ -45,7 +45,8 @@ pub(crate) struct MetadataStorage {
     pub disk: SimDisk,
     /// The content of `meta.properties`, which is written atomically.
     identity: Rc<RefCell<Option<Identity>>>,
-    /// Whether this storage replaces a lost disk, and so may lack entries that the node had acknowledged.
+    /// Whether this storage replaces a lost disk or is a restored backup, and so may lack entries that the
+    /// node had acknowledged.
     pub is_replacement: bool,
 }
 
@@ -243,7 +244,8 @@ impl ControllerHost for Shard {
         })
     }
 
-    /// Simulated brokers forward no client requests: the admin client finds the active controller itself.
+    /// Handles only the requests of a rejoining voter. Simulated brokers forward no client requests: the
+    /// admin client finds the active controller itself.
     fn handle_forwarded(
         self: &Rc<Self>,
         _: BrokerId,

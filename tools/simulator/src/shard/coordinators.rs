@@ -69,7 +69,7 @@ impl Shard {
         self.timers.sleep(YIELD_US).await;
     }
 
-    /// The leader epoch of the partition's coordinator, if there is one.
+    /// The leader epoch of the partition's group coordinator, or `LeaderEpoch::UNKNOWN` if there is none.
     pub(crate) fn coordinator_epoch(&self, id: TopicIdPartition) -> LeaderEpoch {
         let partition = self.groups.coordinators.partition(id.partition.0);
         partition.map_or(LeaderEpoch::UNKNOWN, |partition| partition.leader_epoch)
