@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 /// The relative difference in disk use that counts as balanced, as a fraction of the larger value.
-const DISK_TOLERANCE: f64 = 0.1;
+const DISK_TOLERANCE_RATIO: f64 = 0.1;
 /// The absolute difference in disk use that always counts as balanced.
 const DISK_TOLERANCE_BYTES: u64 = 256 << 20;
 /// The number of a broker's replicas that `even_out_replicas` samples at most.
@@ -250,7 +250,8 @@ impl<'a> Plan<'a> {
     /// Exchanges one large replica for a small one, if that helps enough to be worth copying both.
     fn even_out_bytes(&mut self) -> bool {
         let step = self.unequal_pairs(|id| self.bytes[&id]).into_iter().find_map(|(difference, from, to)| {
-            let tolerance = DISK_TOLERANCE_BYTES.max((self.bytes[&from] as f64 * DISK_TOLERANCE) as u64);
+            let tolerance =
+                DISK_TOLERANCE_BYTES.max((self.bytes[&from] as f64 * DISK_TOLERANCE_RATIO) as u64);
             if difference <= tolerance {
                 return None;
             }

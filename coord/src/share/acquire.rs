@@ -18,7 +18,7 @@ const EXPIRY_CHECK_MS: i64 = 500;
 /// The maximum lag of the validated clock (`Now::validated`) at which batches still expire by the wall clock.
 /// That clock is updated only periodically, and waiting for it would stall a share partition whose backlog is
 /// as old as its TTL.
-const VALIDATED_CLOCK_LAG_MS: i64 = 60_000;
+const VALIDATED_CLOCK_LAG_MAX_MS: i64 = 60_000;
 
 /// The remaining acquisition limits of one fetch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -112,7 +112,7 @@ impl SharePartition {
             && now.wall.0.saturating_sub(batch.timestamp_ms) > self.config.ttl_ms;
         // After a long outage or a clock jump the expiry is uncertain, so neither deliver nor drop the batch
         // yet.
-        if is_expired && now.wall.0 - now.validated.0 > VALIDATED_CLOCK_LAG_MS {
+        if is_expired && now.wall.0 - now.validated.0 > VALIDATED_CLOCK_LAG_MAX_MS {
             self.delay(batch.offsets.start, now.monotonic + EXPIRY_CHECK_MS);
             return false;
         }

@@ -31,7 +31,7 @@ pub(crate) struct History {
     /// The epoch and last sequence number of each producer.
     pub(super) sequences: BTreeMap<i64, (i16, i32)>,
     /// The highest offset that was requested in a DeleteRecords.
-    pub(super) deleted_below: Offset,
+    pub(super) requested_start: Offset,
     /// The highest offset of an acknowledged DeleteRecords.
     pub(super) acknowledged_start: Offset,
     /// The base offset of each producer's last acknowledged batch.

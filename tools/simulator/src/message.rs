@@ -91,7 +91,7 @@ pub(crate) enum AdminCommand {
     /// Elects the preferred leader.
     ElectPreferred(TopicIdPartition),
     /// Sets the configs of the share group.
-    ConfigureQueue,
+    ConfigureShareGroup,
     /// Deletes the named topic if it exists, and otherwise creates it as a clone of `t0`.
     ToggleClone(String),
     /// Restores the cluster to the given time, in ms.
@@ -132,7 +132,7 @@ pub(crate) enum Request {
     /// A command for the active controller.
     Admin(AdminCommand),
     /// A share group request, with the member's index.
-    Queue(usize, queues::Request),
+    ShareGroup(usize, queues::Request),
     /// Traffic from a ZooKeeper client. The correlation id identifies its connection.
     Znodes(ZnodeTraffic),
 }

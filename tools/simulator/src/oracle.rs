@@ -247,7 +247,7 @@ impl Oracle {
             .collect();
         let exposed_end = exposed.last().map_or(from.max(content.start()), |batch| batch.span.end_offset);
         // After a restart, a leader's high watermark is its log start offset, which may be inside a batch.
-        let is_at_log_start = high_watermark <= history.deleted_below;
+        let is_at_log_start = high_watermark <= history.requested_start;
         let may_have_gaps = is_at_log_start || is_at_local_start || history.compaction.is_some();
         let is_misaligned = exposed_end != high_watermark && high_watermark > from && !may_have_gaps;
         if high_watermark > content.end() || is_misaligned {
@@ -404,8 +404,8 @@ impl Oracle {
 
     /// Records a request to delete the records below `before`.
     pub(crate) fn on_delete_requested(&mut self, id: TopicIdPartition, before: Offset) {
-        let deleted_below = &mut self.histories.entry(id).or_default().deleted_below;
-        *deleted_below = before.max(*deleted_below);
+        let requested_start = &mut self.histories.entry(id).or_default().requested_start;
+        *requested_start = before.max(*requested_start);
         self.count("deletions of records", 1);
     }
 
@@ -420,10 +420,10 @@ impl Oracle {
     /// Checks that a replica's log start offset has not passed the requested deletions, unless the partition
     /// is tiered.
     pub(crate) fn check_log_start(&mut self, id: TopicIdPartition, node: BrokerId, start: Offset) {
-        let deleted_below = self.histories.get(&id).map_or(Offset::ZERO, |history| history.deleted_below);
-        if start > deleted_below && !self.is_tiered(id) {
+        let requested_start = self.histories.get(&id).map_or(Offset::ZERO, |history| history.requested_start);
+        if start > requested_start && !self.is_tiered(id) {
             let text = format!(
-                "broker {node}: the log begins at {start}, but only records below {deleted_below} may be deleted"
+                "broker {node}: the log begins at {start}, but only records below {requested_start} may be deleted"
             );
             self.fail(Some(id), text);
         }
@@ -449,11 +449,11 @@ impl Oracle {
 
     /// Checks that an out-of-range error is explained by a deletion of records.
     pub(crate) fn check_out_of_range(&mut self, id: TopicIdPartition, position: Offset, start: Offset) {
-        let deleted_below = self.histories.get(&id).map_or(Offset::ZERO, |history| history.deleted_below);
+        let requested_start = self.histories.get(&id).map_or(Offset::ZERO, |history| history.requested_start);
         self.count("positions out of range", 1);
-        if position >= start || start > deleted_below {
+        if position >= start || start > requested_start {
             let text = format!(
-                "a consumer at {position} is out of range with log start {start}; only records below {deleted_below} may be deleted"
+                "a consumer at {position} is out of range with log start {start}; only records below {requested_start} may be deleted"
             );
             self.fail(Some(id), text);
         }

@@ -165,7 +165,7 @@ impl Oracle {
     }
 
     /// Checks at the end of a run that every deliverable record is accepted, dead-lettered or deleted.
-    pub(crate) fn check_queues(&mut self) {
+    pub(crate) fn check_share_deliveries(&mut self) {
         let partition = |name: &str, index| {
             Some(TopicIdPartition::new(self.committed_image.topic(name)?.id, PartitionId(index)))
         };
@@ -198,7 +198,7 @@ impl Oracle {
             };
             Some((
                 id,
-                (history.deleted_below.0..history.end().0)
+                (history.requested_start.0..history.end().0)
                     .find(|offset| !has_ended(*offset) && is_deliverable(history, *offset))?,
             ))
         });

@@ -108,7 +108,7 @@ impl World {
         self.oracle.check_linearizable();
         self.oracle.check_transactions();
         if self.predecessor.is_none() {
-            self.oracle.check_queues();
+            self.oracle.check_share_deliveries();
         }
         self.check_znode_replicas();
     }

@@ -118,7 +118,7 @@ impl World {
     ) -> Self {
         let (bucket, tiering_profile) = tiering.unzip();
         let workload = match tiering_profile {
-            Some(TieringProfile { has_queue: true, .. }) => Workload::Queues,
+            Some(TieringProfile { has_share_group: true, .. }) => Workload::Queues,
             _ => settings.workload.unwrap_or(Workload::for_seed(seed)),
         };
         let mut random = Random::new(seed);

@@ -155,9 +155,9 @@ pub enum ValueProblem {
     #[error("Value must be no more than {0}")]
     AboveMaximum(i64),
     #[error("Value must be at least {0}")]
-    FractionBelowMinimum(f64),
+    FloatBelowMinimum(f64),
     #[error("Value must be no more than {0}")]
-    FractionAboveMaximum(f64),
+    FloatAboveMaximum(f64),
     #[error("Value must be between {low} and {high} or equal to -1")]
     LevelOutOfRange { low: i64, high: i64 },
     #[error(
@@ -277,10 +277,10 @@ impl ConfigDefinition {
         match self.validator {
             _ if number.is_nan() => Err(self.not_a_number(value)),
             Validator::FloatBetween(low, _) if number < low => {
-                Err((value, ValueProblem::FractionBelowMinimum(low)))
+                Err((value, ValueProblem::FloatBelowMinimum(low)))
             }
             Validator::FloatBetween(_, high) if number > high => {
-                Err((value, ValueProblem::FractionAboveMaximum(high)))
+                Err((value, ValueProblem::FloatAboveMaximum(high)))
             }
             _ => Ok(()),
         }

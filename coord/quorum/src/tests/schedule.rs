@@ -18,10 +18,10 @@ pub(super) fn run(seed: u64) -> Cluster {
     let mut random = Random(seed);
     let nodes = [1, 3, 3, 5][random.below(4)];
     let mut cluster = Cluster::new(nodes as i32, seed);
-    let fault_chance = 8 << random.below(4);
+    let steps_per_fault = 8 << random.below(4);
     for step in 0..600u64 {
         let id = BrokerId(random.below(nodes) as i32);
-        if random.below(fault_chance) == 0 {
+        if random.below(steps_per_fault) == 0 {
             inject_fault(&mut cluster, id, &mut random);
             continue;
         }

@@ -47,9 +47,9 @@ pub(super) fn run(seed: u64, planted: Planted, with_trace: bool) -> (Outcome, Ve
 
 fn drive(world: &mut World, random: &mut Random, min_insync_replicas: usize) -> CheckResult {
     // The fault rate varies by seed, because little is committed under constant faults.
-    let fault_chance = 8 << random.below(4);
+    let steps_per_fault = 8 << random.below(4);
     for _ in 0..STEPS {
-        match random.one_in(fault_chance) {
+        match random.one_in(steps_per_fault) {
             true => inject_fault(world, random, min_insync_replicas)?,
             false => normal_step(world, random)?,
         }

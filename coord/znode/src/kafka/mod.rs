@@ -44,7 +44,7 @@ const SHARED: [(&str, &[&str]); 5] = [
 ];
 
 /// Whether a path is at or below one of Kafka's top-level znodes. Release 0.2.0 reserves all of these.
-pub fn is_below_root(path: &str) -> bool {
+pub fn is_in_kafka_namespace(path: &str) -> bool {
     let first = path.strip_prefix('/').and_then(|names| names.split('/').next());
     first.is_some_and(|first| ROOTS.contains(&first))
 }
@@ -54,7 +54,7 @@ pub fn is_virtual(path: &str) -> bool {
     let mut names = path.split('/').skip(1);
     let (first, second) = (names.next(), names.next());
     let shared = SHARED.iter().find(|(root, _)| first == Some(root));
-    is_below_root(path)
+    is_in_kafka_namespace(path)
         && shared.is_none_or(|(_, reserved)| second.is_some_and(|name| reserved.contains(&name)))
 }
 

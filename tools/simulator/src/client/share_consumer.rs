@@ -40,7 +40,7 @@ impl ShareConsumer {
         self.base.needs_metadata |= !self.base.take_timed_out(env.now_us).is_empty();
         if env.oracle.committed_image.group_configs(GROUP).is_empty() {
             let to = env.random_broker();
-            self.base.send(to, None, Request::Admin(AdminCommand::ConfigureQueue), env);
+            self.base.send(to, None, Request::Admin(AdminCommand::ConfigureShareGroup), env);
             return env.now_us + 100_000;
         }
         let is_coordinator = |partition: &&PartitionMetadata| {
@@ -75,7 +75,7 @@ impl ShareConsumer {
     fn send(&mut self, to: &PartitionMetadata, request: queues::Request, env: &mut ClientEnv<'_>) {
         self.base.needs_metadata |= !to.leader.is_some();
         if to.leader.is_some() {
-            self.base.send(to.leader, Some(to.id), Request::Queue(self.number, request), env);
+            self.base.send(to.leader, Some(to.id), Request::ShareGroup(self.number, request), env);
         }
     }
 

@@ -85,7 +85,7 @@ async fn run(shard: &Rc<Shard>, command: AdminCommand) -> Result<(), ControllerE
             };
             backup::restore(Rc::clone(shard), options).await.map(drop).map_err(|_| ControllerError::Busy)
         }
-        AdminCommand::ConfigureQueue => {
+        AdminCommand::ConfigureShareGroup => {
             let configs = [
                 ("share.auto.offset.reset", "earliest"),
                 ("share.isolation.level", "read_committed"),

@@ -76,7 +76,7 @@ impl Process {
             }
             Event::Violation(id, text) => env.oracle.fail(id, format!("broker {}: {text}", self.id)),
             Event::Note(id, text) => env.trace.note_partition(id, || text),
-            Event::Queue(share_event) => {
+            Event::Share(share_event) => {
                 env.trace.note(|| format!("broker {} {share_event:?}", self.id));
                 env.oracle.on_share_event(share_event);
             }

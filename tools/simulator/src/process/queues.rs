@@ -67,20 +67,20 @@ async fn respond(shard: &Rc<Shard>, member: usize, request: Request) -> Result<R
                 id,
                 &Acknowledgements::parse(batches, true).expect("the offsets are sorted"),
             );
-            shard.emit(Event::Queue(ShareEvent::Acknowledging { id, member, acks: acks.clone() }));
+            shard.emit(Event::Share(ShareEvent::Acknowledging { id, member, acks: acks.clone() }));
             durable.await?;
             let offsets = acks
                 .into_iter()
                 .filter(|(_, kind)| *kind == AckType::Accept)
                 .map(|(offset, _)| offset)
                 .collect();
-            shard.emit(Event::Queue(ShareEvent::Confirmed { id, epoch, offsets }));
+            shard.emit(Event::Share(ShareEvent::Confirmed { id, epoch, offsets }));
             Ok(Response::Done)
         }
         Request::Disconnect => {
             shard.share_sessions().advance(&key, FINAL_EPOCH, &[], &[])?;
             acknowledge::release_all(&**shard, &holder);
-            shard.emit(Event::Queue(ShareEvent::Disconnected { member }));
+            shard.emit(Event::Share(ShareEvent::Disconnected { member }));
             Ok(Response::Done)
         }
     }
@@ -127,7 +127,7 @@ async fn acquire(
             == 1
     };
     assert!(offsets.iter().all(is_sent), "each acquired record is in the response once");
-    shard.emit(Event::Queue(ShareEvent::Delivered {
+    shard.emit(Event::Share(ShareEvent::Delivered {
         id,
         epoch: leader_partition.leader_epoch,
         token: delivery.token,

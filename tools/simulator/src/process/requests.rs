@@ -53,7 +53,7 @@ impl Process {
             | Request::Classic(_)
             | Request::FetchOffset(_)
             | Request::FetchStableOffset(_)
-            | Request::Queue(..)
+            | Request::ShareGroup(..)
             | Request::SchemaLog(_)
             | Request::Transaction(_)
                 if !self.are_logs_open =>
@@ -72,7 +72,7 @@ impl Process {
                 }));
                 None
             }
-            Request::Queue(member, request) => {
+            Request::ShareGroup(member, request) => {
                 super::queues::serve(env.machine.shard(), (from, correlation_id), member, request);
                 None
             }

@@ -22,7 +22,7 @@ pub(crate) type ClientRequest = (Address, u64);
 #[derive(Debug)]
 pub(crate) enum Event {
     /// A share partition delivered records, or handled an acknowledgement or a disconnect.
-    Queue(crate::queues::ShareEvent),
+    Share(crate::queues::ShareEvent),
     /// An outgoing message.
     Send(Address, Message),
     /// The store has opened. Carries the recovered logs.

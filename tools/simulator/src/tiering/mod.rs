@@ -24,7 +24,7 @@ pub(crate) struct TieringProfile {
     /// Whether `t0` is compacted.
     pub compacts: bool,
     /// Whether the workload includes a share group.
-    pub has_queue: bool,
+    pub has_share_group: bool,
     /// Whether `t0` is cloned.
     pub clones: bool,
     /// The time to restore to. Set only in the restored cluster.
@@ -37,7 +37,7 @@ impl TieringProfile {
         let kind = random.below(5);
         TieringProfile {
             compacts: kind < 2,
-            has_queue: kind == 2,
+            has_share_group: kind == 2,
             clones: random.one_in(2),
             restores_to_ms: None,
         }

@@ -228,10 +228,10 @@ fn compare(
     is_compacted: bool,
 ) -> CheckResult<()> {
     let history = oracle.history(id).ok_or("the partition never had a leader")?;
-    if offsets.start > history.deleted_below
-        || offsets.end > history.end() && history.deleted_below < offsets.end
+    if offsets.start > history.requested_start
+        || offsets.end > history.end() && history.requested_start < offsets.end
     {
-        return Err(format!("the log is {}..{}", history.deleted_below, history.end()).into());
+        return Err(format!("the log is {}..{}", history.requested_start, history.end()).into());
     }
     found.retain(|batch| batch.span.end_offset > offsets.start);
     let expected = history.batches_from(offsets.start);

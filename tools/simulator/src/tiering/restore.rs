@@ -42,8 +42,12 @@ impl World {
             steps: self.events_done + self.settings.steps / 3,
             ..self.settings
         };
-        let tiering =
-            TieringProfile { has_queue: false, clones: false, restores_to_ms: Some(time_ms), ..tiering };
+        let tiering = TieringProfile {
+            has_share_group: false,
+            clones: false,
+            restores_to_ms: Some(time_ms),
+            ..tiering
+        };
         let new = World::starting_at(self.now_us, self.random.bits(), settings, Some((bucket, tiering)));
         let mut old = std::mem::replace(self, new);
         old.has_successor = true;

@@ -81,7 +81,7 @@ impl Server {
     /// Whether a path belongs to the cluster's metadata on this server.
     pub(super) fn is_reserved(&self, path: &str) -> bool {
         self.exposes_metadata
-            && if self.has_extensions { kafka::is_virtual(path) } else { kafka::is_below_root(path) }
+            && if self.has_extensions { kafka::is_virtual(path) } else { kafka::is_in_kafka_namespace(path) }
     }
 
     /// Reads a node and the sorted names of its children.
