@@ -103,7 +103,7 @@ pub fn is_wrapper(message_set: &[u8]) -> bool {
 
 /// Recomputes the CRC of the first message, if it is complete. For tests.
 pub fn update_message_crc(message_set: &mut [u8]) {
-    let size = FieldReader(message_set.get(8..12).unwrap_or_default()).i32();
+    let size = message_set.get(8..12).unwrap_or_default().try_get_i32().ok();
     let message =
         size.and_then(|size| message_set.get_mut(ENTRY_BYTES..)?.get_mut(..usize::try_from(size).ok()?));
     if let Some((crc, rest)) = message.and_then(|message| message.split_at_mut_checked(4)) {
