@@ -176,13 +176,14 @@ def main() -> int:
         LOGS.mkdir(parents=True, exist_ok=True)
         results = run(jobs, isolate)
     failed = [name for name, result in results.items() if result.status != "ok"]
+    total = Result("FAILED" if failed else "ok", time.monotonic() - started, sum(result.cpu_seconds for result in results.values()))
+    print("==== summary", *(row(name, result) for name, result in results.items()), row("total", total), sep="\n")
+    # Last, because CI services truncate long logs.
     for name in failed:
         if results[name].status != "NOT RUN":
             lines = (LOGS / f"{name}.log").read_text(errors="replace").splitlines()
             failed_checks = [line for line in lines[:-40] if line.startswith("FAILED")][:10]
             print(f"==== end of {name}", *lines[-40:], *failed_checks, sep="\n")
-    total = Result("FAILED" if failed else "ok", time.monotonic() - started, sum(result.cpu_seconds for result in results.values()))
-    print("==== summary", *(row(name, result) for name, result in results.items()), row("total", total), sep="\n")
     print(f"jobs: {len(results) - len(failed)} passed, {len(failed)} failed")
     return bool(failed)
 
