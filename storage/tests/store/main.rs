@@ -11,6 +11,7 @@ mod compaction_readers;
 mod compaction_transactions;
 mod crash;
 mod damage;
+mod descriptors;
 #[allow(clippy::disallowed_methods, reason = "the benchmarks read the clock")]
 mod direct;
 mod direct_disk;

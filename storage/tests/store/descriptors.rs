@@ -1,12 +1,27 @@
-//! Tests file descriptor exhaustion. It needs its own process, because other tests would run out of
-//! descriptors too.
+//! Tests file descriptor exhaustion.
 
 use glommio::LocalExecutorBuilder;
 use std::fs::File;
+use std::process::Command;
 use storage::disk::{DirectDisk, Disk, DiskFile, OpenMode};
 
 /// Just enough for an executor and this test.
 const OPEN_FILES: libc::rlim_t = 128;
+
+/// Runs the current test again, alone in a child process. Returns false in that child.
+fn passed_in_child_process() -> bool {
+    const IS_CHILD: &str = "TEST_CHILD_PROCESS";
+    if std::env::var_os(IS_CHILD).is_some() {
+        return false;
+    }
+    let output = Command::new(std::env::current_exe().expect("the test executable"))
+        .args(["--exact", std::thread::current().name().expect("named after the test")])
+        .env(IS_CHILD, "1")
+        .output()
+        .expect("the child starts");
+    assert!(String::from_utf8_lossy(&output.stdout).contains(" 1 passed"), "{output:?}");
+    true
+}
 
 fn lower_open_file_limit() {
     let mut limit = libc::rlimit { rlim_cur: 0, rlim_max: 0 };
@@ -19,6 +34,10 @@ fn lower_open_file_limit() {
 
 #[test]
 fn a_blocked_open_completes_when_descriptors_become_available() {
+    // In this process, the other tests would run out of descriptors too.
+    if passed_in_child_process() {
+        return;
+    }
     let temp_dir = tempfile::tempdir().expect("a directory");
     let dir = temp_dir.path().to_owned();
     lower_open_file_limit();
