@@ -26,11 +26,12 @@ use std::rc::Rc;
 
 /// A round covers at least this many bytes per log that it has to sync.
 const ROUND_BYTES_PER_LOG: usize = 256 << 10;
-/// The utilization at which rounds start if more logs are dirty than fit in one round.
-pub(super) const MANY_LOGS_THRESHOLD: f64 = 1.0 / 3.0;
-/// Replaces `MANY_LOGS_THRESHOLD` for logs that have no files yet: creating the files takes longer than a
+/// The fill ratio of the append capacity ([`Shared::utilization`]) at which rounds start if more logs are
+/// dirty than fit in one round.
+pub(super) const FLUSH_FILL_RATIO: f64 = 1.0 / 3.0;
+/// Replaces `FLUSH_FILL_RATIO` for logs that have no files yet: creating the files takes longer than a
 /// flush.
-const NEW_LOGS_THRESHOLD: f64 = 0.05;
+const NEW_LOGS_FLUSH_FILL_RATIO: f64 = 0.05;
 /// The weight of a log without files in a round's log limit: a commit waits behind the sync of all its new
 /// inodes.
 const NEW_LOG_WEIGHT: usize = 4;
@@ -106,7 +107,7 @@ impl<D: Disk> Shared<D> {
                 || self.cache.borrow().pinned_bytes() > self.config.cache_bytes / 4;
         };
         // Letting the ring grow costs less than writing to all these files more often.
-        self.utilization() >= if oldest.is_new { NEW_LOGS_THRESHOLD } else { MANY_LOGS_THRESHOLD }
+        self.utilization() >= if oldest.is_new { NEW_LOGS_FLUSH_FILL_RATIO } else { FLUSH_FILL_RATIO }
     }
 
     fn next_round_logs(&self) -> usize {

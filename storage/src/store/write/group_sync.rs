@@ -23,8 +23,8 @@ use std::{cell::RefCell, rc::Rc};
 
 /// The maximum number of logs per sync. They stay locked until it completes.
 const GROUP_LOGS_MAX: usize = 1024;
-/// The maximum number of logs without files per sync while commits are frequent and capacity is ample: a
-/// commit waits behind the sync of all their new inodes.
+/// The maximum number of new logs per sync while commits are frequent and the utilization of the journal and
+/// the cache is low: a commit waits behind the sync of all their new inodes.
 const GROUP_NEW_LOGS_MAX: usize = 16;
 /// A log with more unflushed data than this is synced individually.
 const LOG_BYTES_MAX: u64 = 1 << 20;

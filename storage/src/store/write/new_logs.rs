@@ -1,11 +1,11 @@
 //! Spreads the creation of many logs' files over time, so that it does not show in the latency of commits.
 //!
 //! A commit waits for the sync of every new inode that is ahead of it. Before a round, the flusher therefore
-//! creates one log at a time, and pauses after each. The journal fills meanwhile: if it would reach
-//! [`MANY_LOGS_THRESHOLD`] first, the pauses shrink, and then the round creates the logs [in
+//! creates one log at a time, and pauses after each. The journal fills meanwhile: if its utilization would
+//! reach [`FLUSH_FILL_RATIO`] first, the pauses shrink, and then the round creates the logs [in
 //! groups](super::group_sync).
 
-use super::flusher::MANY_LOGS_THRESHOLD;
+use super::flusher::FLUSH_FILL_RATIO;
 use crate::disk::Disk;
 use crate::error::StorageError;
 use crate::store::shared::Shared;
@@ -19,7 +19,7 @@ impl<D: Disk> Shared<D> {
     /// Whether the flusher should create files slowly, because commits are frequent and nothing waits for it.
     pub(super) fn creates_files_slowly(&self) -> bool {
         self.gates.expects_commit()
-            && self.utilization() < MANY_LOGS_THRESHOLD
+            && self.utilization() < FLUSH_FILL_RATIO
             && !self.is_stopping()
             && !self.is_retaining()
             && !self.flags.is_out_of_space.get()
@@ -35,7 +35,7 @@ impl<D: Disk> Shared<D> {
             return Ok(());
         }
         let used_at_start = self.utilization();
-        let budget_per_log = (MANY_LOGS_THRESHOLD - used_at_start) / new.len() as f64;
+        let budget_per_log = (FLUSH_FILL_RATIO - used_at_start) / new.len() as f64;
         let has_time_for = |logs: usize| {
             self.creates_files_slowly() && self.utilization() < used_at_start + budget_per_log * logs as f64
         };
