@@ -23,6 +23,7 @@ use crate::{
 use bytes::Bytes;
 use protocol::records::iter_batches;
 use std::{
+    collections::BTreeSet,
     ops::Range,
     path::{Path, PathBuf},
     rc::Rc,
@@ -33,8 +34,6 @@ const LOGGER: &str = "storage::partition::damaged_files";
 pub(crate) const SALVAGED_SUFFIX: &str = "salvaged";
 pub(crate) const DAMAGED_SUFFIX: &str = ".damaged";
 const LOST_SUFFIX: &str = ".lost";
-/// The maximum number of quarantined versions of one segment.
-const QUARANTINED_VERSIONS_MAX: usize = 16;
 
 /// Whether a file holds batches salvaged from the journal.
 pub(crate) fn is_salvaged(name: &str) -> bool {
@@ -199,22 +198,23 @@ impl<D: Disk> LogInner<D> {
         suffix: &str,
     ) -> Result<(), StorageError> {
         let paths = self.files_matching(predicate).await?;
+        if paths.is_empty() {
+            return Ok(());
+        }
+        let mut taken: BTreeSet<_> = self.files_matching(|_| true).await?.into_iter().collect();
         for path in &paths {
             let mut target = with_suffix(path, suffix);
             // Do not overwrite a previously quarantined file, which may hold other records.
             for number in 1_u64.. {
-                if self.shared.disk.open(&target, OpenMode::READ).await.is_err() {
+                if taken.insert(target.clone()) {
                     break;
                 }
                 target = with_suffix(path, &format!(".{number}{suffix}"));
             }
             self.shared.disk.rename(path, &target).await?;
         }
-        if !paths.is_empty() {
-            self.state.borrow_mut().set_has_damaged_files(true);
-            self.shared.disk.sync_dir(&self.directory()).await?;
-        }
-        Ok(())
+        self.state.borrow_mut().set_has_damaged_files(true);
+        Ok(self.shared.disk.sync_dir(&self.directory()).await?)
     }
 
     /// Renames salvaged files to `*.lost` for the operator, because the log has other batches at their
@@ -249,7 +249,7 @@ impl<D: Disk> LogInner<D> {
     ) -> Result<(), StorageError> {
         let (disk, path) = (&self.shared.disk, self.segment_file(base_offset, "log"));
         self.state.borrow_mut().set_has_damaged_files(true);
-        for number in 0..QUARANTINED_VERSIONS_MAX {
+        for number in 0_u64.. {
             let suffix =
                 if number == 0 { format!("log{extension}") } else { format!("log.{number}{extension}") };
             match disk.hard_link(&path, &self.segment_file(base_offset, &suffix)).await {
