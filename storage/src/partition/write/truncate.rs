@@ -455,7 +455,8 @@ impl<D: Disk> LogInner<D> {
         Err(self.corruption_error(segment, 0, "not a record batch").into())
     }
 
-    /// Rebuilds the state of the selected producers by scanning `segments`.
+    /// Rebuilds the state of the selected producers by scanning `segments`. Fails at a corrupt batch, which
+    /// may be any producer's last batch or transaction marker.
     async fn replay_producers(
         &self,
         producers: &mut ProducerStates,
@@ -464,7 +465,16 @@ impl<D: Disk> LogInner<D> {
     ) -> Result<(), ReadError> {
         for segment in segments {
             let file = self.open_segment(segment).await?;
-            scan_batches(&file, 0, segment.size, |_, batch| {
+            let offsets = segment.base_offset..self.state.borrow().log_end;
+            let (mut previous_end, mut reason) = (offsets.start, "not a record batch");
+            let scanned = scan_batches(&file, 0, segment.size, |_, batch| {
+                if let Err(failure) =
+                    self.state.borrow().check_batch(batch, Some(previous_end), &offsets, &[])
+                {
+                    reason = failure;
+                    return ControlFlow::Break(());
+                }
+                previous_end = Offset(batch.next_offset());
                 if is_selected(ProducerId(batch.producer_id()))
                     && let Some(batch) = ProducerBatch::from_batch(batch)
                 {
@@ -473,6 +483,9 @@ impl<D: Disk> LogInner<D> {
                 ControlFlow::Continue(())
             })
             .await?;
+            if scanned.end != ScanEnd::Complete {
+                return Err(self.corruption_error(segment, scanned.position, reason).into());
+            }
         }
         Ok(())
     }
