@@ -31,11 +31,11 @@ impl<D: Disk> PartitionLog<D> {
                     log_end_offset: state.high_watermark,
                 });
             }
-            if before <= state.log_start {
-                return Ok(state.log_start);
+            if before > state.log_start {
+                self.inner.advance_log_start(&mut state, before)?;
             }
-            let commit = self.inner.advance_log_start(&mut state, before)?;
-            (commit, before)
+            // An earlier advance may not be durable yet either.
+            (CommitSeq(state.last_commit), state.log_start)
         };
         self.inner.shared.journal.durable(commit).await.map_err(StorageError::from)?;
         Ok(log_start)
