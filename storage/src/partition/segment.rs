@@ -28,6 +28,9 @@ pub struct SegmentMeta {
     /// The largest record timestamp in milliseconds. May be `None` after a restart, until it is loaded on
     /// demand.
     pub max_timestamp: Option<i64>,
+    /// Whether `max_timestamp` comes from the time index, which has no checksum. Such a value is neither
+    /// checkpointed nor a reason to delete.
+    pub is_timestamp_unverified: bool,
     /// The timestamp of the first batch in milliseconds, if known.
     pub first_timestamp: Option<i64>,
     /// The broker's wall-clock time at the first append. After a restart, the same as `modified_ms`.
@@ -60,6 +63,7 @@ impl SegmentMeta {
             base_offset,
             size: 0,
             max_timestamp: Some(-1),
+            is_timestamp_unverified: false,
             first_timestamp: None,
             created_ms: 0,
             modified_ms: 0,
@@ -81,6 +85,11 @@ impl SegmentMeta {
         self.modified_ms = appended_ms;
         self.size += size as u64;
         self.max_timestamp = self.max_timestamp.map(|m| m.max(max_timestamp));
+    }
+
+    /// The largest timestamp, if it is known from the batches themselves.
+    pub(crate) fn verified_max_timestamp(&self) -> Option<i64> {
+        self.max_timestamp.filter(|_| !self.is_timestamp_unverified)
     }
 
     /// The time that determines the segment's age: its largest timestamp or, if no record has one, the time

@@ -261,21 +261,16 @@ impl<D: Disk> PartitionLog<D> {
         let mut last_loaded = None;
         loop {
             let (end, needs_timestamp) = self.expired_prefix(now_ms);
-            let Some((segment, is_active)) =
-                needs_timestamp.filter(|(segment, _)| last_loaded != Some(segment.base_offset))
-            else {
-                return Ok(end);
-            };
-            self.inner
-                .retry_on_file_change(async || self.inner.largest_timestamp(&segment, is_active).await)
-                .await?;
-            last_loaded = Some(segment.base_offset);
+            let step = needs_timestamp.map(|segment| (segment.base_offset, segment.max_timestamp.is_some()));
+            let Some((base_offset, _)) = step.filter(|_| step != last_loaded) else { return Ok(end) };
+            self.load_or_verify_timestamp(base_offset).await?;
+            last_loaded = step;
         }
     }
 
     /// Returns the end of the expired segments. If the next segment's timestamp must be loaded first, also
-    /// returns that segment and whether it is active.
-    fn expired_prefix(&self, now_ms: i64) -> (Offset, Option<(SegmentMeta, bool)>) {
+    /// returns that segment.
+    fn expired_prefix(&self, now_ms: i64) -> (Offset, Option<SegmentMeta>) {
         let state = self.inner.state.borrow();
         let projected = state.projected_segments(self.inner.index.into());
         let segments = projected.as_ref().unwrap_or(&state.segments);
@@ -298,10 +293,7 @@ impl<D: Disk> PartitionLog<D> {
             }
             match decide(input, &state.config) {
                 RetentionDecision::DeleteFirst(_) => end = end.max(input.first_end),
-                RetentionDecision::NeedTimestamp => {
-                    let is_active = index + 1 == state.segments.len();
-                    return (end, state.segments.get(index).map(|stored| (*stored, is_active)));
-                }
+                RetentionDecision::NeedTimestamp => return (end, state.segments.get(index).copied()),
                 RetentionDecision::Keep | RetentionDecision::NeedFlush => break,
             }
             total_bytes = total_bytes.saturating_sub(segment.size);

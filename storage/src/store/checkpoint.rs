@@ -190,7 +190,7 @@ impl RecordBuilder {
                 s.base_offset.0,
                 s.size as i64,
                 s.first_timestamp.unwrap_or(UNKNOWN_TIME),
-                s.max_timestamp.unwrap_or(UNKNOWN_TIME),
+                s.verified_max_timestamp().unwrap_or(UNKNOWN_TIME),
             ]),
         }
         out.extend_from_slice(&(checkpoint.epochs.len() as u32).to_le_bytes());

@@ -767,3 +767,62 @@ fn a_consumer_skips_an_accepted_loss_at_the_end_of_the_log() {
     let read = run.pool.run_until(log.read(lost.start, lost.end, 1000, true)).unwrap().slices.concat();
     assert_eq!(iter_batches(&read).flatten().map(|batch| batch.next_offset()).last(), Some(BATCHES));
 }
+
+#[test]
+fn retention_verifies_a_timestamp_that_only_the_time_index_has() {
+    let disk = SimDisk::new(1);
+    let spec = spec(0, &Rc::new(storage::LogConfig { retention_ms: 1_000, ..small_log_config() }));
+    // Checkpoints of this version have no timestamps of closed segments.
+    let config = StoreConfig { format_version: FormatVersion::V1, ..small_store_config(0, 1) };
+    let mut run = Run::open(&disk, config.clone(), vec![spec.clone()]).unwrap();
+    let log = run.log(&spec);
+    for value in 0..10 {
+        let timestamp = if value == 1 { NOW } else { NOW - 5_000 };
+        run.append_durably(&log, &batch(BatchOptions::default(), value, 1, 2000, timestamp));
+    }
+    run.shutdown();
+    write(&disk, &segments(&disk)[0].with_extension("timeindex"), &[0; 12]);
+    let mut run = Run::open(&disk, config, vec![spec.clone()]).unwrap();
+    for (now, start) in [(NOW, 0), (NOW + 2_000, 10)] {
+        run.pool.run_until(run.store.enforce_retention(storage::ValidatedWallClockMs(now))).unwrap();
+        assert_eq!(run.log(&spec).offsets().log_start_offset, Offset(start));
+    }
+}
+
+#[test]
+fn a_truncation_does_not_rebuild_producers_from_a_corrupt_segment() {
+    // The magic byte, and the low byte of the producer id.
+    for byte in [16, 50] {
+        let disk = SimDisk::new(1);
+        let (mut run, log) = open(&disk);
+        for base_sequence in 0..20 {
+            let options =
+                BatchOptions { producer_id: 1, producer_epoch: 0, base_sequence, ..Default::default() };
+            run.append_durably(&log, &batch(options, 0, 1, 2000, NOW));
+        }
+        let peer = Peer { content: run.read_all(&log, Offset::ZERO, 1 << 20), missing: 0..0 };
+        run.shutdown();
+        disk.corrupt(&segments(&disk)[0], byte, 16);
+        let (mut run, log) = open(&disk);
+        assert!(run.pool.run_until(run.store.truncate_to(&log.id(), Offset(8))).is_err(), "{byte}");
+        assert!(log.is_damaged(), "{byte}");
+        run.pool.run_until(run.store.repair(&log, &peer)).unwrap();
+        run.pool.run_until(run.store.truncate_to(&log.id(), Offset(8))).unwrap();
+        assert!(log.is_duplicate(&iter_batches(&peer.content).flatten().nth(6).unwrap()), "{byte}");
+    }
+}
+
+#[test]
+fn a_segment_is_quarantined_however_many_versions_exist() {
+    let (disk, peer) = stopped_store();
+    let (mut run, log) = open(&disk);
+    let first = segments(&disk).remove(0);
+    write(&disk, &first.with_extension("log.damaged"), b"earlier");
+    (1..20)
+        .for_each(|number| write(&disk, &first.with_extension(format!("log.{number}.damaged")), b"earlier"));
+    disk.corrupt(&first, 100, 1);
+    let damaged = disk.content(&first);
+    scrub(&mut run, &log);
+    run.pool.run_until(run.store.repair(&log, &peer)).unwrap();
+    assert!(disk.content(&first.with_extension("log.20.damaged")) == damaged);
+}

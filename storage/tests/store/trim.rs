@@ -1,7 +1,8 @@
 //! Tests of DeleteRecords, retention, partition deletion, timestamp lookups and low disk space.
 
 use crate::harness::*;
-use protocol::records::BatchOptions;
+use futures::FutureExt;
+use protocol::records::{BatchBuilder, BatchOptions};
 use std::rc::Rc;
 use storage::clock::{MonotonicMs, ValidatedWallClockMs};
 use storage::{
@@ -387,4 +388,42 @@ fn a_partition_can_be_deleted_on_a_full_disk() {
     disk.fill_up();
     run.pool.run_until(run.store.delete_partition(&spec.id())).unwrap();
     assert!(!disk.files().iter().any(|file| file.starts_with("/data/topics")));
+}
+
+#[test]
+fn a_repeated_deletion_returns_only_when_the_log_start_offset_is_durable() {
+    let disk = SimDisk::new(1);
+    let (mut run, spec, _) = filled(&disk, small_log_config());
+    let log = run.log(&spec);
+    for _ in 0..2 {
+        assert!(log.delete_records(Offset(101)).now_or_never().is_none(), "the journal has not run");
+    }
+    assert_eq!(run.pool.run_until(log.delete_records(Offset(50))).unwrap(), Offset(101));
+    let disk = disk.crash(Survival::Nothing, 1);
+    let run = Run::open(&disk, small_store_config(0, 1), vec![spec.clone()]).unwrap();
+    assert_eq!(run.log(&spec).offsets().log_start_offset, Offset(101));
+}
+
+#[test]
+fn the_max_timestamp_ignores_deleted_records() {
+    for is_flushed in [false, true] {
+        let spec = spec(0, &Rc::new(small_log_config()));
+        let mut run = Run::open(&SimDisk::new(1), small_store_config(0, 1), vec![spec.clone()]).unwrap();
+        let log = run.log(&spec);
+        for timestamps in [[9, 1, 7], [2, 5, 3]] {
+            let mut builder = BatchBuilder::new(BatchOptions::default());
+            for timestamp in timestamps {
+                builder.append(NOW + timestamp, None, Some(b"value"), &[]);
+            }
+            run.append_durably(&log, &builder.build().unwrap());
+        }
+        if is_flushed {
+            run.pool.run_until(run.store.flush()).unwrap();
+        }
+        for (start, expected) in [(0, Some(0)), (1, Some(2)), (3, Some(4)), (5, Some(5)), (6, None)] {
+            run.pool.run_until(log.delete_records(Offset(start))).unwrap();
+            let found = run.pool.run_until(log.max_timestamp()).unwrap();
+            assert_eq!(found.map(|found| found.offset.0), expected, "from {start}, flushed: {is_flushed}");
+        }
+    }
 }

@@ -20,7 +20,7 @@ pub enum RetentionReason {
 pub enum RetentionDecision {
     Keep,
     DeleteFirst(RetentionReason),
-    /// The largest timestamp of the oldest segment must be read first.
+    /// The largest timestamp of the oldest segment must be read or verified first.
     NeedTimestamp,
     /// The oldest segment is due for deletion, but must be flushed first.
     NeedFlush,
@@ -82,6 +82,9 @@ fn decide_by_rules(input: RetentionInput<'_>, config: &LogConfig) -> RetentionDe
             return RetentionDecision::NeedTimestamp;
         };
         if input.now_ms.saturating_sub(newest_ms) > config.retention_ms {
+            if first.is_timestamp_unverified {
+                return RetentionDecision::NeedTimestamp;
+            }
             return RetentionDecision::DeleteFirst(RetentionReason::Time);
         }
     }

@@ -53,7 +53,7 @@ impl<D: Disk> PartitionLog<D> {
             .map(|()| found)
     }
 
-    /// The first record with the largest timestamp of the log; `None` if no record has one.
+    /// The first record with the largest timestamp from the log start on; `None` if no record has one.
     ///
     /// # Errors
     /// See [`ReadError`].
@@ -68,27 +68,36 @@ impl<D: Disk> PartitionLog<D> {
                 .map(|extent| extent.max_timestamp)
                 .max()
         });
-        match remote.filter(|remote| *remote >= local.map_or(0, |local| local.timestamp)) {
-            Some(largest) => Ok(self.offset_for_timestamp(largest).await?.or(local)),
-            None => Ok(local),
+        let local_largest = local.map_or(0, |local| local.timestamp);
+        let Some(largest) = remote.filter(|remote| *remote >= local_largest) else { return Ok(local) };
+        if let Some(found) = self.offset_for_timestamp(largest).await? {
+            return Ok(Some(found));
         }
+        // That timestamp belongs to a deleted record.
+        let largest = Box::pin(self.remote_largest_timestamp()).await?;
+        Ok(self.offset_for_timestamp(largest.max(local_largest)).await?.or(local))
     }
 
     async fn find_max_timestamp(&self) -> Result<Option<TimestampedOffset>, ReadError> {
-        let mut largest = -1;
-        let segments = self.inner.readable_segments()?;
-        for (segment, is_active) in &segments {
-            largest = largest.max(self.inner.largest_timestamp(segment, *is_active).await?);
+        let inner = &self.inner;
+        // Scan the segment that contains the log start only if the largest timestamp is a deleted record's.
+        for skips_deleted in [false, true] {
+            let log_start = inner.state.borrow().log_start;
+            let mut largest = inner.largest_in_tail();
+            for (segment, is_active) in inner.readable_segments()? {
+                largest = largest.max(match skips_deleted && segment.base_offset < log_start {
+                    true => inner.scan_largest_timestamp(&segment, log_start).await?,
+                    false => inner.largest_timestamp(&segment, is_active).await?,
+                });
+            }
+            if largest < 0 {
+                break;
+            }
+            if let Some(found) = self.find_first_record(largest).await? {
+                return Ok(Some(found));
+            }
         }
-        {
-            let state = self.inner.state.borrow();
-            let unwritten = state.tail.iter_from(state.written_end).map(|b| b.max_timestamp);
-            largest = unwritten.fold(largest, i64::max);
-        }
-        if largest < 0 {
-            return Ok(None);
-        }
-        self.find_first_record(largest).await
+        Ok(None)
     }
 
     async fn find_first_record(&self, min_timestamp: i64) -> Result<Option<TimestampedOffset>, ReadError> {
@@ -160,11 +169,41 @@ impl<D: Disk> LogInner<D> {
         let found =
             self.with_index(segment, is_active, |i| i.max_timestamp().map_or(-1, |m| m.timestamp)).await?;
         self.state.borrow_mut().update_segment_timestamps(segment, |meta| {
-            if meta.size == segment.size {
-                meta.max_timestamp.get_or_insert(found);
+            if meta.size == segment.size && meta.max_timestamp.is_none() {
+                (meta.max_timestamp, meta.is_timestamp_unverified) = (Some(found), true);
             }
         });
         Ok(found)
+    }
+
+    /// The largest timestamp of a segment's records at or above `from`, or -1.
+    async fn scan_largest_timestamp(&self, segment: &SegmentMeta, from: Offset) -> Result<i64, ReadError> {
+        let (file, mut largest) = (self.open_segment(segment).await?, -1);
+        let scanned = scan_batches(&file, 0, segment.size, |_, batch| {
+            let Ok(timestamp) = batch.check_crc().and_then(|()| largest_in_batch(batch, from)) else {
+                return ControlFlow::Break(());
+            };
+            largest = timestamp.max(largest);
+            ControlFlow::Continue(())
+        })
+        .await?;
+        if scanned.end != ScanEnd::Complete {
+            return Err(self.corruption_error(segment, scanned.position, "not a record batch").into());
+        }
+        Ok(largest)
+    }
+
+    /// The largest timestamp, from the log start on, of the records that are not in a segment yet, or -1.
+    fn largest_in_tail(&self) -> i64 {
+        let (state, cache) = (self.state.borrow(), self.shared.cache.borrow());
+        let timestamps = state.tail.iter_from(state.written_end).filter_map(|batch| {
+            if batch.base_offset >= state.log_start {
+                return Some(batch.max_timestamp);
+            }
+            let bytes = cache.slice(batch.commit, batch.location, batch.size)?;
+            largest_in_batch(&BatchView::parse(&bytes).ok()?, state.log_start).ok()
+        });
+        timestamps.fold(-1, i64::max)
     }
 
     /// Searches the batches that are not in a segment yet.
@@ -196,4 +235,19 @@ pub(super) fn find_in_batch(
         }
     }
     Ok(None)
+}
+
+/// The largest timestamp of a batch's records at or above `from`, or -1.
+pub(super) fn largest_in_batch(batch: &BatchView<'_>, from: Offset) -> Result<i64, BatchError> {
+    if batch.base_offset() >= from.0 {
+        return Ok(batch.max_record_timestamp());
+    }
+    if batch.last_offset() < from.0 {
+        return Ok(-1);
+    }
+    let payload = decompress(batch, MAX_DECOMPRESSED_BYTES)?;
+    RecordIter::new(batch, &payload).try_fold(-1, |largest, record| {
+        let record = record?;
+        Ok(if record.offset >= from.0 { record.timestamp.max(largest) } else { largest })
+    })
 }

@@ -6,7 +6,7 @@ use std::task::{Poll, ready};
 use protocol::records::iter_batches;
 
 use super::fetch::ReadParams;
-use super::lookup::{TimestampedOffset, find_in_batch};
+use super::lookup::{TimestampedOffset, find_in_batch, largest_in_batch};
 use crate::aborted::AbortedTxnEntry;
 use crate::disk::Disk;
 use crate::partition::log::PartitionLog;
@@ -105,6 +105,34 @@ impl<D: Disk> PartitionLog<D> {
             return Err(RemoteError::NoManifest.into());
         };
         Ok(reader.aborted(from..next_offset).ok_or(RemoteError::NoManifest)?)
+    }
+
+    /// The largest timestamp in the bucket from the log start on, or -1 if all records are local.
+    pub(super) async fn remote_largest_timestamp(&self) -> Result<i64, ReadError> {
+        let (start, local_start) = (self.offsets().log_start_offset, self.local_start_offset());
+        if start >= local_start {
+            return Ok(-1);
+        }
+        let Poll::Ready(Reader { downloads, id, manifest }) = self.reader(local_start)? else {
+            return Err(RemoteError::NoManifest.into());
+        };
+        // At each level, only the first remaining part can include deleted records.
+        let mut extents = manifest.extents.iter().filter(|extent| extent.end > start);
+        let Some(extent) = extents.next() else { return Ok(-1) };
+        let mut largest = extents.map(|extent| extent.max_timestamp).fold(-1, i64::max);
+        let _permit = downloads.lookups.acquire().await;
+        let chunks = downloads.chunks(id, extent).await?;
+        let mut chunks = chunks.iter().filter(|chunk| chunk.end > start);
+        let Some(chunk) = chunks.next() else { return Ok(largest) };
+        largest = chunks.map(|chunk| chunk.max_timestamp).fold(largest, i64::max);
+        let footer = downloads.footer(id, chunk).await?;
+        let Some((block, blocks)) = footer.blocks_from(start).split_first() else { return Ok(largest) };
+        let bytes = downloads.load_blocks(id, chunk.object, &[*block]).await.remove(0)?;
+        for batch in iter_batches(&bytes).map_while(Result::ok) {
+            let corrupt = |_| RemoteError::Corrupt(chunk.object.name(id), FormatError::Content);
+            largest = largest.max(largest_in_batch(&batch, start).map_err(corrupt)?);
+        }
+        Ok(blocks.iter().map(|block| block.max_timestamp).fold(largest, i64::max))
     }
 
     /// Searches the chunks below the local log start offset for the first record with at least `timestamp`.

@@ -4,11 +4,30 @@ use super::intact_batches::{IntactBatches, ScanItem};
 use crate::disk::Disk;
 use crate::partition::error::ReadError;
 use crate::partition::log::PartitionLog;
+use crate::partition::segment::SegmentMeta;
 use crate::store::shared::add;
 use crate::types::Offset;
 use protocol::records::iter_batches;
 
 impl<D: Disk> PartitionLog<D> {
+    /// Loads an unknown largest timestamp from the segment's index, or verifies a loaded one against the
+    /// batches. Retention takes the second step only for a segment that appears to have expired.
+    pub(crate) async fn load_or_verify_timestamp(&self, base_offset: Offset) -> Result<(), ReadError> {
+        let log = &*self.inner;
+        let find = || -> Option<SegmentMeta> {
+            log.state.borrow().segments.iter().find(|segment| segment.base_offset == base_offset).copied()
+        };
+        if find().is_some_and(|segment| segment.max_timestamp.is_some() && segment.is_timestamp_unverified) {
+            return Box::pin(self.verify_segment(base_offset, async |_| ())).await.map(drop);
+        }
+        log.retry_on_file_change(async || {
+            let Some(segment) = find() else { return Ok(()) };
+            let is_active = log.state.borrow().is_active(base_offset);
+            log.largest_timestamp(&segment, is_active).await.map(drop)
+        })
+        .await
+    }
+
     /// Verifies the first segment that begins at or after `from` and its transaction index, and marks a
     /// damaged segment as corrupt. `throttle` is awaited with the size of each sequential read of the
     /// segment. Returns the `from` for the next call, or `None` if there is no such segment.
@@ -54,12 +73,12 @@ impl<D: Disk> PartitionLog<D> {
                 continue;
             }
             let is_closed = !log.state.borrow().is_active(segment.base_offset);
-            if corruption.is_none() && is_current() && is_closed && !segment.is_corrupt {
+            if corruption.is_none() && is_current() && !segment.is_corrupt {
                 // Refresh the largest timestamp: retention depends on it, and it may come from the time
                 // index, which has no checksum.
                 log.state.borrow_mut().update_segment_timestamps(&segment, |meta| {
                     if meta.size == segment.size {
-                        meta.max_timestamp = Some(max_timestamp);
+                        (meta.max_timestamp, meta.is_timestamp_unverified) = (Some(max_timestamp), false);
                     }
                 });
             }

@@ -64,10 +64,10 @@ impl Integrity {
                     | flag(segment.is_corrupt, CORRUPT)
                     | flag(segment.size_after_swap.is_some(), BEING_REPLACED)
                     | flag(segment.aborted_crc.is_some(), HAS_CHECKSUM)
-                    | flag(segment.max_timestamp.is_some(), HAS_TIMESTAMP),
+                    | flag(segment.verified_max_timestamp().is_some(), HAS_TIMESTAMP),
             );
             out.extend(segment.aborted_crc.into_iter().flat_map(u32::to_le_bytes));
-            out.extend(segment.max_timestamp.into_iter().flat_map(i64::to_le_bytes));
+            out.extend(segment.verified_max_timestamp().into_iter().flat_map(i64::to_le_bytes));
             out.extend(segment.size_after_swap.into_iter().flat_map(u64::to_le_bytes));
         }
     }

@@ -6,7 +6,7 @@ use crate::error::StorageError;
 use crate::partition::cleanup::retention::{RetentionDecision, RetentionReason};
 use crate::partition::directory::remove_segment;
 use crate::partition::error::ReadError;
-use crate::partition::log::LogInner;
+use crate::partition::log::{LogInner, PartitionLog};
 use crate::partition::segment::SegmentMeta;
 use crate::retained::SegmentPosition;
 use crate::store::ShardStore;
@@ -60,20 +60,20 @@ impl<D: Disk> ShardStore<D> {
         now_ms: i64,
         report: &mut RetentionReport,
     ) -> Result<(), StorageError> {
-        let (mut detached, mut has_flushed) = (Vec::new(), false);
+        let (mut detached, mut has_flushed, mut last_loaded) = (Vec::new(), false, None);
         loop {
             match log.retention_decision(now_ms) {
                 RetentionDecision::Keep => break,
                 RetentionDecision::NeedTimestamp => {
-                    let found = log.retry_on_file_change(async || {
-                        let (segment, is_active) = {
-                            let state = log.state.borrow();
-                            (state.segments[0], state.segments.len() == 1)
-                        };
-                        log.largest_timestamp(&segment, is_active).await
-                    });
-                    match found.await {
-                        Ok(_) => {}
+                    let first = log.state.borrow().segments[0];
+                    // Take each step only once, because an append or a swap can invalidate its result.
+                    let step = (first.base_offset, first.max_timestamp.is_some());
+                    if last_loaded.replace(step) == Some(step) {
+                        break;
+                    }
+                    let handle = PartitionLog { inner: Rc::clone(log) };
+                    match handle.load_or_verify_timestamp(first.base_offset).await {
+                        Ok(()) => {}
                         Err(ReadError::Storage(error)) if !log.state.borrow().is_damaged() => {
                             return Err(error);
                         }

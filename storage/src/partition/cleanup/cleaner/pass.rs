@@ -244,8 +244,9 @@ impl<D: Disk> LogInner<D> {
             state.segments[dirty_segments(&input)].to_vec()
         };
         for segment in dirty {
-            if config.min_compaction_lag_ms > 0 && segment.max_timestamp.is_none() {
-                self.largest_timestamp(&segment, false).await?;
+            if config.min_compaction_lag_ms > 0 && segment.verified_max_timestamp().is_none() {
+                let log = PartitionLog { inner: self.shared.log(self.index).ok_or(ReadError::Deleted)? };
+                Box::pin(log.verify_segment(segment.base_offset, async |_| ())).await?;
             }
             if config.max_compaction_lag_ms < i64::MAX && segment.first_timestamp.is_none() {
                 let file = self.open_segment(&segment).await?;

@@ -85,8 +85,8 @@ pub fn cleanable_range(input: &CompactionInput<'_>, config: &LogConfig) -> Clean
     let overdue_before = input.now_ms.saturating_sub(config.max_compaction_lag_ms);
     for i in dirty {
         let (segment, end) = (&input.segments[i], input.segments[i + 1].base_offset);
-        let is_too_recent =
-            config.min_compaction_lag_ms > 0 && segment.newest_ms().is_none_or(|t| t > recent_after);
+        let is_too_recent = config.min_compaction_lag_ms > 0
+            && (segment.is_timestamp_unverified || segment.newest_ms().is_none_or(|t| t > recent_after));
         if end > input.stable_end || is_too_recent {
             break;
         }
