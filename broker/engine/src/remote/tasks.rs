@@ -18,6 +18,9 @@ use crate::invariants::invariant;
 /// The number of consecutive failures that go unreported, because they are expected during a failover or
 /// startup. Bucket errors and divergence are always reported.
 const TOLERATED_FAILURES: u32 = 10;
+/// How long such failures go unreported, whatever their number. A change to any log of the shard triggers a
+/// retry, so there can be many in one tick.
+const TOLERATED_TICKS: i64 = 10;
 
 /// Starts tiered storage. The shard's logs must be open, with their leadership applied.
 pub fn start<H: RemoteHost>(host: &Rc<H>, bucket: Option<Rc<dyn Bucket>>) {
@@ -107,7 +110,9 @@ fn is_due<H: RemoteHost>(host: &H, writer: &ManifestWriter<H::Disk>) -> bool {
 async fn run_leader_task<H: RemoteHost>(host: Rc<H>, writer: Rc<ManifestWriter<H::Disk>>) {
     let (remote, result) = (host.remote(), maintain_log(&host, &writer).await);
     let failures = if result.is_ok() { 0 } else { writer.failures.get().saturating_add(1) };
-    writer.failures.set(failures);
+    if writer.failures.replace(failures) == 0 {
+        writer.failing_since_ms.set(host.now_ms());
+    }
     let backoff_ticks = if failures > TOLERATED_FAILURES && !matches!(result, Err(TieringError::Catalog(_))) {
         10
     } else {
@@ -119,10 +124,15 @@ async fn run_leader_task<H: RemoteHost>(host: Rc<H>, writer: Rc<ManifestWriter<H
     if matches!(failure, TieringError::Bucket(_)) {
         remote.probe_signal.wake();
     }
-    if failures > TOLERATED_FAILURES || matches!(failure, TieringError::Bucket(_) | TieringError::Diverged(_))
-    {
+    let failing_ticks = (host.now_ms() - writer.failing_since_ms.get()) / remote.settings.tick_ms;
+    if should_report(&failure, failures, failing_ticks) {
         remote.record_failure(host.now_ms(), &partition_name(&writer.log), &failure);
     }
+}
+
+fn should_report(failure: &TieringError, failures: u32, failing_ticks: i64) -> bool {
+    matches!(failure, TieringError::Bucket(_) | TieringError::Diverged(_))
+        || failures > TOLERATED_FAILURES && failing_ticks >= TOLERATED_TICKS
 }
 
 async fn maintain_log<H: RemoteHost>(
@@ -190,5 +200,18 @@ impl<H: RemoteHost> DownloadHost for Downloader<H> {
             host.remote().record_failure(host.now_ms(), &partition_name(&log), error);
             scrub::on_read_error(&*host, id, error);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_burst_of_retries_during_a_short_catalog_outage_is_not_reported() {
+        let unavailable = TieringError::Catalog(protocol::ErrorCode::COORDINATOR_NOT_AVAILABLE);
+        assert!(!should_report(&unavailable, 40, 2));
+        assert!(should_report(&unavailable, 11, 10));
+        assert!(should_report(&TieringError::Bucket(RemoteError::NoBucket), 1, 0));
     }
 }

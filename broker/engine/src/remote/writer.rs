@@ -38,6 +38,8 @@ pub(super) struct ManifestWriter<D: Disk> {
     pub resume_at_ms: Cell<MonotonicMs>,
     /// The number of consecutive failures of the leader task.
     pub failures: Cell<u32>,
+    /// The time of the first of those failures.
+    pub failing_since_ms: Cell<MonotonicMs>,
     pub next_retention_ms: Cell<MonotonicMs>,
     /// The earliest time to retry a failed chunk verification for a damaged log or a reassignment.
     pub next_verification_ms: Cell<MonotonicMs>,
@@ -67,6 +69,7 @@ impl<D: Disk> ManifestWriter<D> {
             is_removed: Cell::new(false),
             resume_at_ms: Cell::new(host.now_ms()),
             failures: Cell::new(0),
+            failing_since_ms: Cell::new(host.now_ms()),
             next_retention_ms: Cell::new(host.now_ms()),
             waiting_since_ms: Cell::new(None),
         });
