@@ -2,6 +2,7 @@
 
 use std::{
     io::{self, BufReader, Read, Seek, Write},
+    ops::RangeInclusive,
     path::Path,
 };
 
@@ -26,6 +27,9 @@ pub(super) fn dump(path: &Path, output: &mut Output<'_, impl Write>) -> Result<b
     let mut reader = SegmentReader::open(path).map_err(read_error)?;
     let (mut batches, mut records, mut is_valid) = (0, 0, true);
     let mut next_offset = base_offset_of(path).unwrap_or(0);
+    // A lower bound for the remaining batches. The checksum does not cover a base offset, so a gap counts only
+    // once the next batch confirms it.
+    let mut min_offset = next_offset;
     let is_recycled = may_have_leftover_data(path).map_err(read_error)?;
     // The search for a valid batch never trusts the length of a corrupt one, which may span other batches.
     let mut search_from = 0;
@@ -36,12 +40,14 @@ pub(super) fn dump(path: &Path, output: &mut Output<'_, impl Write>) -> Result<b
             output.print(&Line::Damage { path: &name, position, reason })
         };
         let entry = reader.next().map_err(read_error)?;
-        let is_leftover = is_recycled && entry.is_discontinuity(next_offset);
+        let is_leftover = is_recycled && entry.is_discontinuity(min_offset);
         // In a live segment, leftover data is not damage. It is not searched, because its records may look
         // like batches.
         let may_be_hole =
             if is_leftover { kind_of(path).is_none() } else { matches!(entry, SegmentEntry::Invalid { .. }) };
-        if may_be_hole && reader.skip_damage(search_from, next_offset).map_err(read_error)? {
+        // A segment spans at most this many offsets.
+        let offsets = min_offset..=next_offset.saturating_add(i32::MAX.into());
+        if may_be_hole && reader.skip_damage(search_from, offsets).map_err(read_error)? {
             // If the position is unchanged, a running broker has just written the batch.
             if reader.position != position {
                 report_damage(output, format!("no valid batch; continuing at position {}", reader.position))?;
@@ -90,8 +96,10 @@ pub(super) fn dump(path: &Path, output: &mut Output<'_, impl Write>) -> Result<b
             Ok(()) => {}
         }
         search_from = if validation.is_ok() { reader.position } else { position + 1 };
-        if validation.is_ok() {
-            next_offset = next_offset.max(batch.next_offset());
+        if validation.is_ok() && batch.base_offset() >= min_offset {
+            let start = if batch.base_offset() == next_offset { next_offset } else { min_offset };
+            min_offset = start.saturating_add(i64::from(batch.last_offset_delta()) + 1);
+            next_offset = batch.next_offset();
         }
         batches += 1;
         records += u64::try_from(batch.record_count()).unwrap_or(0);
@@ -209,12 +217,10 @@ impl SegmentReader {
         Ok(SegmentEntry::Batch(bytes))
     }
 
-    /// Moves to the first batch from position `from` on that has a valid checksum and does not precede
-    /// `offset`. Returns false if there is none.
-    fn skip_damage(&mut self, from: u64, offset: i64) -> io::Result<bool> {
+    /// Moves to the first batch from position `from` on that has a valid checksum and starts within
+    /// `offsets`. Returns false if there is none.
+    fn skip_damage(&mut self, from: u64, offsets: RangeInclusive<i64>) -> io::Result<bool> {
         const WINDOW_BYTES: usize = 1 << 20;
-        // A segment spans at most this many offsets.
-        let offsets = offset..=offset.saturating_add(i32::MAX.into());
         for start in (from..self.len).step_by(WINDOW_BYTES) {
             let window = self.read_at(start, WINDOW_BYTES + BATCH_HEADER_BYTES - 1)?;
             for (position, header) in (start..).zip(window.windows(BATCH_HEADER_BYTES)) {

@@ -69,6 +69,22 @@ fn a_dump_continues_after_holes() {
 }
 
 #[test]
+fn a_corrupt_base_offset_does_not_hide_later_batches() {
+    let data = tempfile::tempdir().unwrap();
+    fs::write(data.path().join("recycled"), "").unwrap();
+    let [first, corrupt, third, fourth] =
+        [0, 2 + (1 << 32), 4, 6].map(|offset| batch(offset, Compression::None));
+    for (suffix, hole_bytes) in [("log", 0), ("log.damaged.lost", 0), ("log.damaged.lost", 5000)] {
+        let path = data.path().join(format!("00000000000000000000.{suffix}"));
+        let hole = vec![0; hole_bytes];
+        fs::write(&path, [&first, &corrupt, &hole, &third, &fourth].map(Vec::as_slice).concat()).unwrap();
+        let (text, result) = run_dump(&args(&path));
+        assert!(matches!(result, Err(LogDumpError::Damaged(1))), "{result:?}");
+        assert_eq!(["baseOffset: ", "out of order"].map(|part| text.matches(part).count()), [4, 1], "{text}");
+    }
+}
+
+#[test]
 fn quarantined_files_are_dumped_only_when_named_explicitly() {
     let data = tempfile::tempdir().unwrap();
     write_partition(data.path());
