@@ -153,8 +153,7 @@ impl<D: Disk> ShardStore<D> {
             }
             Err(RecoveryError::Storage(error)) => return Err(error),
             Err(RecoveryError::Damaged(reason)) => {
-                log.state.borrow_mut().set_last_checkpoint(checkpoint.clone());
-                log.take_offline(reason);
+                log.fail_recovery(reason, checkpoint.clone());
             }
         }
         log.findings.take();

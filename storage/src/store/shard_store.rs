@@ -658,7 +658,7 @@ async fn adopt<D: Disk>(log: &Rc<LogInner<D>>) -> Result<(), StorageError> {
             log.state.borrow_mut().on_directory_adopted();
         }
         Err(RecoveryError::Storage(error)) => return Err(error),
-        Err(RecoveryError::Damaged(reason)) => log.take_offline(reason),
+        Err(RecoveryError::Damaged(reason)) => log.fail_recovery(reason, None),
     }
     Ok(())
 }

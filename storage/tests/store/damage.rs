@@ -94,3 +94,27 @@ fn a_failed_journal_write_stops_the_store_permanently() {
     assert_eq!(run.loop_results.borrow().len(), 4, "the loops end");
     assert!(run.loop_results.borrow().iter().all(Result::is_err));
 }
+
+#[test]
+fn a_log_that_went_offline_without_a_checkpoint_keeps_its_segments_across_restarts() {
+    let (disk, config) = (SimDisk::new(1), small_store_config(0, 1));
+    let specs = [spec(0, &Rc::new(small_log_config()))];
+    let (run, _) = Run::open_cold(&disk, &config, &specs, 40);
+    run.shutdown();
+    for path in disk.files().iter().filter(|path| path.starts_with("/data/shards")) {
+        crate::repair::remove(&disk, path);
+    }
+    let files = crate::repair::segments(&disk);
+    let flip_base_offset = || disk.corrupt(&files[1], 6, 1);
+    flip_base_offset();
+    for _ in 0..2 {
+        let run = Run::open(&disk, config.clone(), specs.to_vec()).unwrap();
+        assert_eq!(run.report.offline.len(), 1);
+        run.shutdown();
+        assert_eq!(crate::repair::segments(&disk), files);
+    }
+    flip_base_offset();
+    let run = Run::open(&disk, config, specs.to_vec()).unwrap();
+    let log = run.log(&specs[0]);
+    assert_eq!((log.offsets().log_end_offset.0, log.damage().is_incomplete), (40, true));
+}

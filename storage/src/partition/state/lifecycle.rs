@@ -90,7 +90,7 @@ impl LogState {
 
     /// Takes the log offline, preserves its checkpoint and wakes its waiters.
     pub(crate) fn take_offline(&mut self, reason: Rc<str>) {
-        if self.log.last_checkpoint.is_none() {
+        if self.log.is_online() && self.log.last_checkpoint.is_none() {
             self.log.last_checkpoint = Some(Box::new(PartitionCheckpoint::from_state(&self.log)));
         }
         self.log.availability = Availability::Offline(reason);

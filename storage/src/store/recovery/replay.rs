@@ -29,7 +29,7 @@ use crate::partition::segment::parse_file_name;
 use crate::partition::state::{AppendedBatch, Availability};
 use crate::partition::tail::{TailBatch, whole_seconds};
 use crate::retained::SegmentPosition;
-use crate::store::checkpoint::Checkpoints;
+use crate::store::checkpoint::{Checkpoints, PartitionCheckpoint};
 use crate::store::config::{RecoveryReport, TopicStatus};
 use crate::store::read::cache::{CommitCache, LogIndex};
 use crate::store::shared::Shared;
@@ -53,6 +53,9 @@ const LOST_TRUNCATION: &str = "the checkpoints have lost a truncation of the log
 /// A marker file in a journal's directory. It exists from the detection of a lost journal until the
 /// checkpoints record the loss, because new journal files are created in between.
 pub(crate) const JOURNAL_LOST_FILE: &str = "lost";
+
+/// The offset in the name of the empty salvage file that a failed recovery leaves in the log's directory.
+const OFFLINE_MARKER: Offset = Offset(i64::MAX);
 
 /// Whether a shard that was not closed cleanly has lost its journal files.
 pub(crate) async fn is_journal_lost<D: Disk>(
@@ -191,6 +194,11 @@ async fn recover_scanned<D: Disk>(
             let is_discarded = deletion.is_some_and(|deletion| !deletion.keeps_files);
             let checkpoint = checkpoint.filter(|_| !is_discarded);
             let mut files = directory.iter().flat_map(|found| &found.files);
+            let was_offline = checkpoint.is_none()
+                && log.state.borrow().has_integrity_checkpoints
+                && files
+                    .clone()
+                    .any(|file| parse_file_name(&file.name) == Some((OFFLINE_MARKER, SALVAGED_SUFFIX)));
             let has_lost_checkpoint = !checkpoints.has_records
                 && log.state.borrow().has_integrity_checkpoints
                 && (checkpoints.are_lost || files.any(|file| parse_file_name(&file.name).is_some()));
@@ -211,7 +219,8 @@ async fn recover_scanned<D: Disk>(
                     shutdown: last_shutdown,
                 };
                 let scanned_bytes = log.recover(checkpoint, directory, hints).await?;
-                if has_lost_checkpoint {
+                // The marker may be in the directory of a deleted topic, which has been moved away.
+                if has_lost_checkpoint || was_offline && log.state.borrow().has_directory {
                     log.mark_incomplete(reason);
                 }
                 Ok(scanned_bytes)
@@ -244,15 +253,23 @@ async fn recover_scanned<D: Disk>(
                 if last_shutdown == ShutdownKind::Crash
                     && names.contains(&directory_name(&log.topic, log.id.partition))
                 {
-                    write_salvage_file(&log, Offset(i64::MAX), &[]).await?;
+                    write_salvage_file(&log, OFFLINE_MARKER, &[]).await?;
                 }
-                log.state.borrow_mut().set_last_checkpoint(checkpoint.cloned());
-                log.take_offline(reason);
+                log.fail_recovery(reason, checkpoint.cloned());
             }
         }
     }
     with_salvaged.retain(|log| log.state.borrow().has_directory);
     group_sync::sync_recovered(shared, &unsynced).await.map(|()| with_salvaged)
+}
+
+impl<D: Disk> LogInner<D> {
+    /// Takes the log offline with the checkpoint that its recovery started from, if any. A checkpoint of the
+    /// partly recovered state would make the next start delete the remaining segments.
+    pub(crate) fn fail_recovery(&self, reason: String, checkpoint: Option<PartitionCheckpoint>) {
+        self.take_offline(reason);
+        self.state.borrow_mut().set_last_checkpoint(checkpoint);
+    }
 }
 
 /// Removes the directory of a deleted log. If the directory's topic id is different or missing, keeps it and
