@@ -48,7 +48,7 @@ pub(crate) async fn list(operator: Operator<'_>, request: &Request) -> Result<Re
         json!({
             "name": *topic.name,
             "partitions": topic.partitions.len(),
-            "replicas": topic.partitions.first().map_or(0, |partition| partition.replicas.len()),
+            "replicas": topic.partitions.first().map_or(0, |partition| partition.replication_factor()),
             "is_internal": topic.is_internal(),
             "bytes": topic_bytes.get(&*topic.name).unwrap_or(&0),
             "offline": problems.offline,

@@ -94,6 +94,6 @@ fn topic_v3(cluster_id: &str, topic: &TopicImage) -> Value {
         "topic_name": *topic.name,
         "is_internal": topic.is_internal(),
         "partitions_count": topic.partitions.len(),
-        "replication_factor": topic.partitions.first().map_or(0, |partition| partition.replicas.len()),
+        "replication_factor": topic.partitions.first().map_or(0, |partition| partition.replication_factor()),
     })
 }

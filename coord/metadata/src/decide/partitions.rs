@@ -95,7 +95,7 @@ fn add_partitions(
         let message = format!("The topic's name is too long for the directories of {requested} partitions.");
         return Err(CoordError::InvalidPartitions(message));
     }
-    let factor = topic.partitions[0].replicas.len();
+    let factor = topic.partitions[0].replication_factor();
     let replica_lists: Vec<Box<[BrokerId]>> = match &command.assignments {
         Some(assignments) => {
             if assignments.len() != additional {
