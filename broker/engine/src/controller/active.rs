@@ -150,8 +150,9 @@ impl<H: ControllerHost> Controller<H> {
         let shard = self.shard();
         let planted = shard.controller_config().planted;
         self.commit(move |image: &MetadataImage, _: &mut DecideContext<'_>| {
-            let defaults = shard.with_topic_defaults(|applied| current_defaults(applied, image));
-            decide(ClusterView { image, defaults: &defaults, planted })
+            shard.with_topic_defaults(|applied| {
+                decide(ClusterView { image, defaults: &current_defaults(applied, image), planted })
+            })
         })
     }
 

@@ -16,7 +16,7 @@ use coord::metadata::decide::{
     alter_quotas as decide_alter_quotas, alter_replica_configs as decide_alter_configs,
     alter_token as decide_alter_token, check_reassignment, create_acls as decide_create_acls,
     create_partitions as decide_create_partitions, create_token as decide_create_token,
-    create_topics as decide_create_topics, current_defaults, delete_acls as decide_delete_acls,
+    create_topics as decide_create_topics, delete_acls as decide_delete_acls,
     delete_topics as decide_delete_topics, elect_leaders as decide_elect_leaders,
     reassign_partitions as decide_reassign_partitions, set_replica_directory as decide_replica_directory,
     unregister_broker as decide_unregister_broker, update_features as decide_update_features,
@@ -59,8 +59,28 @@ pub async fn submit<H: ControllerHost, R: Send + 'static>(
     + Send
     + 'static,
 ) -> Result<R, ControllerError> {
+    commit_and_apply(shard, |shard| Some(shard.metadata().controller.get()?.commit(decide))).await
+}
+
+/// Like [`submit`], for decisions about replicas.
+pub async fn submit_with_view<H: ControllerHost, R: Send + 'static>(
+    shard: &Rc<H>,
+    decide: impl FnOnce(ClusterView<'_>) -> Result<Decision<R>, CoordError> + Send + 'static,
+) -> Result<R, ControllerError> {
+    commit_and_apply(shard, |shard| Some(shard.metadata().controller.get()?.commit_with_view(decide))).await
+}
+
+/// Calls `start` on the controller's shard, and waits until its commit is applied. `start` returns `None` if
+/// the controller is not running.
+async fn commit_and_apply<H: ControllerHost, R: Send + 'static, C>(
+    shard: &Rc<H>,
+    start: impl FnOnce(&Rc<H>) -> Option<C> + Send + 'static,
+) -> Result<R, ControllerError>
+where
+    C: Future<Output = Result<(R, u64), ControllerError>> + 'static,
+{
     let call = move |shard: &Rc<H>| {
-        let commit = shard.metadata().controller.get().map(|controller| controller.commit(decide));
+        let commit = start(shard);
         let shard = Rc::clone(shard);
         async move {
             let Some(commit) = commit else { return Err(ControllerError::Stopped) };
@@ -70,19 +90,6 @@ pub async fn submit<H: ControllerHost, R: Send + 'static>(
         }
     };
     shard.mesh().call(CONTROLLER_SHARD, call).await
-}
-
-/// Like [`submit`], for decisions about replicas.
-pub async fn submit_with_view<H: ControllerHost, R: Send + 'static>(
-    shard: &Rc<H>,
-    decide: impl FnOnce(ClusterView<'_>) -> Result<Decision<R>, CoordError> + Send + 'static,
-) -> Result<R, ControllerError> {
-    let applied = shard.with_topic_defaults(Clone::clone);
-    let planted = shard.controller_config().planted;
-    submit(shard, move |image, _| {
-        decide(ClusterView { image, defaults: &current_defaults(&applied, image), planted })
-    })
-    .await
 }
 
 /// Waits until all shards of this node have applied the entry at `index`.

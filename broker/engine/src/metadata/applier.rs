@@ -24,7 +24,7 @@ pub async fn apply_records<H: MetadataHost>(
     records: &[MetadataRecord],
 ) -> Result<(), ControllerError> {
     let mut deleted: Vec<Rc<str>> = Vec::new();
-    for record in records {
+    for (index, record) in records.iter().enumerate() {
         if let MetadataRecord::Topic { .. } = record {
             // Remove the committed offsets of the topics deleted so far. Doing so later would also remove
             // offsets that were committed for a recreated topic in between.
@@ -34,9 +34,8 @@ pub async fn apply_records<H: MetadataHost>(
         assignment::before_replay(host, record).await.map_err(|error| store_failed(&**host, &error))?;
         host.shard_image().replay(record).map_err(failed)?;
         host.groups().metadata_cache.on_record_replayed(record);
-        if matches!(record, MetadataRecord::ResourceConfig { config, .. } if config == "min.insync.replicas")
-        {
-            // Replicas read the new default when they apply the partition changes that follow.
+        // Refresh once per run of config records, because the records that follow may depend on them.
+        if affects_broker_config(record) && !records.get(index + 1).is_some_and(affects_broker_config) {
             host.on_configs_changed();
         }
         replicas::on_record_replayed(host, record);
@@ -54,14 +53,12 @@ pub async fn apply_records<H: MetadataHost>(
     }
     groups::on_topics_deleted(host, deleted);
     host.on_records_applied();
-    let affects_broker_config = |record: &MetadataRecord| {
-        matches!(record, MetadataRecord::ResourceConfig { resource_type: ConfigResourceType::Broker, .. })
-            || affects_rules(record)
-    };
-    if records.iter().any(affects_broker_config) {
-        host.on_configs_changed();
-    }
     Ok(())
+}
+
+fn affects_broker_config(record: &MetadataRecord) -> bool {
+    matches!(record, MetadataRecord::ResourceConfig { resource_type: ConfigResourceType::Broker, .. })
+        || affects_rules(record)
 }
 
 /// The name of the topic that the record removes, if any.

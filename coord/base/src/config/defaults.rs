@@ -1,5 +1,6 @@
 //! Broker-level defaults of topic configs, both static and dynamic.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 use super::broker::topic_default;
@@ -101,8 +102,12 @@ impl TopicDefaults {
 
     /// Returns the defaults after the cluster-wide `min.insync.replicas` is set to a valid `value`, or
     /// removed.
-    pub fn with_cluster_min_insync_replicas(&self, value: Option<&str>) -> Self {
+    pub fn with_cluster_min_insync_replicas(&self, value: Option<&str>) -> Cow<'_, Self> {
         let (property, source) = ("min.insync.replicas", ConfigSource::DynamicDefaultBroker);
+        let current = self.get(property).iter().find(|value| value.source == source);
+        if current.map(|current| current.raw_value.as_str()) == value {
+            return Cow::Borrowed(self);
+        }
         let mut defaults = self.clone();
         let values = defaults.by_config.entry(property).or_default();
         values.retain(|value| value.source != source);
@@ -113,7 +118,7 @@ impl TopicDefaults {
             value: value.trim().to_owned(),
         }));
         values.sort_by_key(|value| value.source);
-        defaults
+        Cow::Owned(defaults)
     }
 
     /// Returns the configured defaults of a topic config, in order of precedence.

@@ -4,6 +4,7 @@
 //! Each takes the whole image and returns records for all affected partitions. The per-partition rules are in
 //! [`crate::partition`].
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 use coord_base::config::{ConfigResourceType, ReplicationConfig, TopicDefaults, replication_config};
@@ -35,7 +36,7 @@ pub struct ClusterView<'a> {
 /// Returns a node's `applied` defaults with the cluster-wide `min.insync.replicas` of `image`. The active
 /// controller's image is ahead of what its node has applied, and a stale minimum would make replicas eligible
 /// while the leader commits without them.
-pub fn current_defaults(applied: &TopicDefaults, image: &MetadataImage) -> TopicDefaults {
+pub fn current_defaults<'a>(applied: &'a TopicDefaults, image: &MetadataImage) -> Cow<'a, TopicDefaults> {
     let configs = image.resource_configs(ConfigResourceType::Broker, "");
     applied.with_cluster_min_insync_replicas(configs.get("min.insync.replicas").map(String::as_str))
 }
@@ -330,7 +331,7 @@ pub fn alter_replica_configs(
         Some(_) => view.image.topics().collect(),
         None => new_topics.keys().filter_map(|id| view.image.topic_by_id(*id)).collect(),
     };
-    let new_view = ClusterView { defaults: new_defaults.as_ref().unwrap_or(view.defaults), ..view };
+    let new_view = ClusterView { defaults: new_defaults.as_deref().unwrap_or(view.defaults), ..view };
     let mut changes = Vec::new();
     for topic in affected {
         let old_min_isr = replication_config(&topic.configs, view.defaults).min_insync_replicas;
@@ -372,7 +373,7 @@ pub fn reassign_partition(
         Reassignment::To(target) => {
             check_manual_assignment(view.image, target, None)?;
             check_not_cordoned(view.image, target.iter().filter(|id| !state.replicas.contains(id)))?;
-            let factor = state.replicas.len() - state.adding_replicas.len();
+            let factor = state.replication_factor();
             if !allow_replication_factor_change && target.len() != factor {
                 return Err(CoordError::InvalidReplicationFactor(format!(
                     "The replication factor is changed from {factor} to {}",

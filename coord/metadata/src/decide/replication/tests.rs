@@ -10,14 +10,23 @@ use uuid::Uuid;
 
 use super::*;
 use crate::decide::{
-    ConfigChange, ConfigEdit, ConfigOp, CreateTopicsOptions, NewTopic, cancel_moves, create_topics,
-    is_settled,
+    ConfigChange, ConfigEdit, ConfigOp, CreatePartitions, CreateTopicsOptions, NewTopic, cancel_moves,
+    create_partitions, create_topics, is_settled,
 };
 use crate::{BrokerSessions, DecideContext, PRIMARY_DIRECTORY};
 
 const BROKERS: [BrokerId; 4] = [BrokerId(0), BrokerId(1), BrokerId(2), BrokerId(3)];
 
 mod log_dirs;
+
+fn config_rules() -> ConfigRules {
+    ConfigRules {
+        tiering: crate::decide::TieringRules::ALLOWED,
+        tiers_all_topics: false,
+        read_only: Default::default(),
+        group: GroupConfig::default(),
+    }
+}
 
 /// The metadata of a cluster of four brokers.
 struct Cluster {
@@ -331,14 +340,8 @@ fn changing_the_effective_min_isr_raises_the_partition_epoch() {
             resource_name: "t".to_owned(),
             edit: ConfigEdit::Incremental(vec![change]),
         };
-        let rules = ConfigRules {
-            tiering: crate::decide::TieringRules::ALLOWED,
-            tiers_all_topics: false,
-            read_only: Default::default(),
-            group: GroupConfig::default(),
-        };
         cluster
-            .run(|view| Ok(alter_replica_configs(view, &[resource], &rules, false)))
+            .run(|view| Ok(alter_replica_configs(view, &[resource], &config_rules(), false)))
             .unwrap()
             .remove(0)
             .unwrap();
@@ -465,8 +468,8 @@ fn a_move_to_a_broker_that_has_been_unregistered_is_canceled() {
 #[test]
 fn a_cluster_wide_min_isr_takes_effect_before_the_node_applies_it() {
     let mut image = MetadataImage::new();
-    let applied = TopicDefaults::default().with_cluster_min_insync_replicas(Some("2"));
-    for (value, expected) in [(Some("3"), 3), (None, 1)] {
+    let applied = TopicDefaults::default().with_cluster_min_insync_replicas(Some("2")).into_owned();
+    for (value, expected) in [(Some("2"), 2), (Some("3"), 3), (None, 1)] {
         let record = MetadataRecord::ResourceConfig {
             resource_type: ConfigResourceType::Broker,
             resource_name: String::new(),
@@ -477,4 +480,41 @@ fn a_cluster_wide_min_isr_takes_effect_before_the_node_applies_it() {
         let defaults = current_defaults(&applied, &image);
         assert_eq!(replication_config(&BTreeMap::new(), &defaults).min_insync_replicas, expected);
     }
+}
+
+#[test]
+fn a_per_broker_min_isr_can_only_be_kept_or_deleted() {
+    let mut image = Cluster::new("1").image;
+    let (resource_type, config) = (ConfigResourceType::Broker, "min.insync.replicas");
+    let stored = MetadataRecord::ResourceConfig {
+        resource_type,
+        resource_name: "1".to_owned(),
+        config: config.to_owned(),
+        value: Some("2".to_owned()),
+    };
+    image.replay(&stored).unwrap();
+    let alter = |broker: &str, op, value: &str| {
+        let change = ConfigChange { name: config.to_owned(), op, value: Some(value.to_owned()) };
+        let edit = ConfigEdit::Incremental(vec![change]);
+        let resource = AlterConfigs { resource_type, resource_name: broker.to_owned(), edit };
+        alter_configs(&image, &[resource], &config_rules(), false).reply.remove(0)
+    };
+    for broker in ["0", "1"] {
+        assert!(matches!(alter(broker, ConfigOp::Set, "3"), Err(CoordError::InvalidConfig(_))));
+    }
+    assert_eq!(alter("", ConfigOp::Set, "3"), Ok(()));
+    assert_eq!(alter("1", ConfigOp::Set, "2"), Ok(()));
+    assert_eq!(alter("1", ConfigOp::Delete, ""), Ok(()));
+}
+
+#[test]
+fn partitions_created_during_a_reassignment_get_the_original_replication_factor() {
+    let mut cluster = Cluster::new("1");
+    let (id, target) = (cluster.id(), Reassignment::To(BROKERS[1..].to_vec()));
+    cluster.run(|view| reassign_partition(view, id, &target, true)).unwrap();
+    let commands = [CreatePartitions { topic: "t".to_owned(), count: 2, assignments: None }];
+    let mut context = DecideContext { random: &mut || 1 };
+    cluster.run(|view| Ok(create_partitions(view.image, &commands, false, &mut context))).unwrap();
+    let partitions = &cluster.image.topic("t").unwrap().partitions;
+    assert_eq!([partitions[0].replicas.len(), partitions[1].replicas.len()], [4, 3]);
 }
