@@ -334,6 +334,34 @@ fn list_configs_support_append_and_subtract_and_alter_configs_replaces_everythin
 }
 
 #[test]
+fn a_request_with_loggers_and_other_resources_alters_the_loggers_of_the_receiving_broker() {
+    let cluster = RunningCluster::start(3, &[]);
+    brokerctl(cluster.node(1), "cluster --wait 60", "");
+    let resource = |resource_type, name: &str, key: &'static str, value: &'static str| AlterConfigsResource {
+        resource_type,
+        resource_name: name.to_owned().into(),
+        configs: vec![AlterableConfig { name: key.into(), value: Some(value.into()), ..Default::default() }],
+        ..Default::default()
+    };
+    let levels = [(1, "ERROR"), (2, "WARN"), (3, "INFO")];
+    for (id, level) in levels {
+        let resources = vec![
+            resource(LOGGER, &id.to_string(), "storage", level),
+            resource(BROKER, "", "log.retention.ms", "60000"),
+        ];
+        let request = IncrementalAlterConfigsRequest { resources, ..Default::default() };
+        Client::new(cluster.node(id)).call(&request, 1, |response| {
+            let rows = response.responses.iter().map(|row| (row.resource_type, row.error_code));
+            assert_eq!(rows.collect::<Vec<_>>(), [(LOGGER, 0), (BROKER, 0)]);
+        });
+    }
+    for (id, level) in levels {
+        let found = config(&mut Client::new(cluster.node(id)), LOGGER, &id.to_string(), "storage");
+        assert_eq!(found, Some((level.to_owned(), 6)));
+    }
+}
+
+#[test]
 fn loggers_change_their_levels_while_the_broker_runs() {
     let broker = RunningBroker::start(&["--cores", "0-1", "--log", "warn,broker::net=error"]);
     let mut client = Client::new(&broker);

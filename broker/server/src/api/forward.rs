@@ -60,24 +60,24 @@ async fn authorize_and_forward(call: &Call) -> ForwardResult {
             forward::<messages::$request<'_>>(call, None, |_| {}).await
         }};
     }
-    /// For a request with a result per resource: removes the denied resources, and adds their errors to the
-    /// response.
+    /// For a request with a result per resource: `$take` removes those that are not forwarded, and their
+    /// results are added to the response.
     macro_rules! per_resource {
-        ($request:ident, $handler:ident) => {{
+        ($request:ident, $handler:ident, $take:ident) => {{
             let mut request: messages::$request<'_> = call.decode()?;
-            let denied = $handler::take_denied(call, &mut request);
-            let changed = (!denied.is_empty()).then_some((&request, call.version));
-            forward(call, changed, |response| $handler::amend_response(call, response, denied)).await
+            let taken = $handler::$take(call, &mut request);
+            let changed = (!taken.is_empty()).then_some((&request, call.version));
+            forward(call, changed, |response| $handler::amend_response(call, response, taken)).await
         }};
     }
     let may_have_old_controller = call.shard.image().format_version() < FormatVersion::V2;
     match call.key {
-        ApiKey::CreateTopics => per_resource!(CreateTopicsRequest, create_topics),
-        ApiKey::DeleteTopics => per_resource!(DeleteTopicsRequest, delete_topics),
-        ApiKey::CreatePartitions => per_resource!(CreatePartitionsRequest, create_partitions),
-        ApiKey::AlterConfigs => per_resource!(AlterConfigsRequest, alter_configs),
+        ApiKey::CreateTopics => per_resource!(CreateTopicsRequest, create_topics, take_denied),
+        ApiKey::DeleteTopics => per_resource!(DeleteTopicsRequest, delete_topics, take_denied),
+        ApiKey::CreatePartitions => per_resource!(CreatePartitionsRequest, create_partitions, take_denied),
+        ApiKey::AlterConfigs => per_resource!(AlterConfigsRequest, alter_configs, take_local),
         ApiKey::IncrementalAlterConfigs => {
-            per_resource!(IncrementalAlterConfigsRequest, incremental_alter_configs)
+            per_resource!(IncrementalAlterConfigsRequest, incremental_alter_configs, take_local)
         }
         ApiKey::CreateDelegationToken | ApiKey::RenewDelegationToken | ApiKey::ExpireDelegationToken
             if !tokens::is_allowed(call) =>

@@ -39,7 +39,7 @@ pub(crate) async fn alter(
             continue;
         }
         if resource.resource_type == ConfigResourceType::BrokerLogger.wire() {
-            let node_id = call.received_by.0;
+            let node_id = call.shard.broker_id().0;
             let outcome = loggers::alter(&resource.resource_name, node_id, resource.edit, validate_only);
             outcomes.push(Some(outcome));
             continue;
@@ -77,46 +77,49 @@ pub(crate) async fn alter(
         .collect()
 }
 
-/// A resource that the client may not alter.
-pub(crate) struct DeniedResource {
+/// The result of a resource that is not forwarded to the controller.
+pub(crate) struct LocalResult {
     /// The resource's index in the request.
     pub index: usize,
     pub resource_type: i8,
     pub resource_name: String,
-    pub error: ErrorCode,
+    pub outcome: Result<(), ResourceError>,
 }
 
-/// Removes the resources that the client may not alter. `identify` returns a resource's type and name.
-pub(crate) fn take_denied<R>(
+/// Removes the resources that this node handles itself: it rejects those that the client may not alter, and
+/// alters its own loggers.
+pub(crate) fn take_local<R>(
     call: &Call,
     resources: &mut Vec<R>,
-    identify: impl Fn(&R) -> (i8, &str),
-) -> Vec<DeniedResource> {
-    let (mut denied, mut index) = (Vec::new(), 0);
-    resources.retain(|resource| {
-        let (resource_type, name) = identify(resource);
-        let authorized = authorize_configs(call, Operation::AlterConfigs, resource_type, name);
-        if let Err(error) = authorized {
-            denied.push(DeniedResource { index, resource_type, resource_name: name.to_owned(), error });
-        }
-        index += 1;
-        authorized.is_ok()
-    });
-    denied
+    validate_only: bool,
+    to_edit: impl Fn(&R) -> ResourceEdit,
+) -> Vec<LocalResult> {
+    let mut local = Vec::new();
+    for (index, resource) in std::mem::take(resources).into_iter().enumerate() {
+        let ResourceEdit { resource_type, resource_name, edit } = to_edit(&resource);
+        let outcome = match authorize_configs(call, Operation::AlterConfigs, resource_type, &resource_name) {
+            Err(denied) => Err((denied, denied.message().to_owned())),
+            Ok(()) if resource_type == ConfigResourceType::BrokerLogger.wire() => {
+                loggers::alter(&resource_name, call.shard.broker_id().0, edit, validate_only)
+            }
+            Ok(()) => {
+                resources.push(resource);
+                continue;
+            }
+        };
+        local.push(LocalResult { index, resource_type, resource_name, outcome });
+    }
+    local
 }
 
-/// Adds a result for each denied resource, so that all are in the order of the request.
-pub(crate) fn add_denied<R>(
-    results: &mut Vec<R>,
-    denied: Vec<DeniedResource>,
-    result: impl Fn(DeniedResource) -> R,
-) {
-    let mut allowed = std::mem::take(results).into_iter();
-    for resource in denied {
-        results.extend(allowed.by_ref().take(resource.index.saturating_sub(results.len())));
+/// Merges the local results into the controller's, in the order of the request.
+pub(crate) fn add_local<R>(results: &mut Vec<R>, local: Vec<LocalResult>, result: impl Fn(LocalResult) -> R) {
+    let mut forwarded = std::mem::take(results).into_iter();
+    for resource in local {
+        results.extend(forwarded.by_ref().take(resource.index.saturating_sub(results.len())));
         results.push(result(resource));
     }
-    results.extend(allowed);
+    results.extend(forwarded);
 }
 
 /// Authorizes describing or altering the configs of a resource. Brokers, loggers and client metrics require

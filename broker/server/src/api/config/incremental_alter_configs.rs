@@ -11,16 +11,12 @@ use protocol::messages::incremental_alter_configs::{
     IncrementalAlterConfigsResponse,
 };
 
-use super::configs::{self, DeniedResource, ResourceEdit};
+use super::configs::{self, LocalResult, ResourceEdit};
 use crate::api::call::{Call, HandlerResult};
 
 pub(crate) async fn handle(call: Call) -> HandlerResult {
     let request: IncrementalAlterConfigsRequest<'_> = call.decode()?;
-    let resources = request.resources.iter().map(|resource| ResourceEdit {
-        resource_type: resource.resource_type,
-        resource_name: resource.resource_name.to_string(),
-        edit: edit(resource),
-    });
+    let resources = request.resources.iter().map(resource_edit);
     let outcomes = configs::alter(&call, resources.collect(), request.validate_only).await;
     let responses = request.resources.iter().zip(outcomes).map(|(resource, outcome)| {
         let (error_code, error_message) = configs::code_and_message(outcome);
@@ -50,27 +46,33 @@ fn edit(resource: &AlterConfigsResource<'_>) -> Result<ConfigEdit, CoordError> {
     Ok(ConfigEdit::Incremental(changes.collect::<Result<_, _>>()?))
 }
 
-/// Removes the resources that the client may not alter, before the request is forwarded.
-pub(crate) fn take_denied(
-    call: &Call,
-    request: &mut IncrementalAlterConfigsRequest<'_>,
-) -> Vec<DeniedResource> {
-    configs::take_denied(call, &mut request.resources, |resource| {
-        (resource.resource_type, &*resource.resource_name)
-    })
+fn resource_edit(resource: &AlterConfigsResource<'_>) -> ResourceEdit {
+    ResourceEdit {
+        resource_type: resource.resource_type,
+        resource_name: resource.resource_name.to_string(),
+        edit: edit(resource),
+    }
 }
 
-/// Adds the errors of the denied resources to the controller's response.
+/// Handles and removes denied resources and loggers, before the request is forwarded.
+pub(crate) fn take_local(call: &Call, request: &mut IncrementalAlterConfigsRequest<'_>) -> Vec<LocalResult> {
+    configs::take_local(call, &mut request.resources, request.validate_only, resource_edit)
+}
+
+/// Adds the local results to the controller's response.
 pub(crate) fn amend_response(
     _: &Call,
     response: &mut IncrementalAlterConfigsResponse<'_>,
-    denied: Vec<DeniedResource>,
+    local: Vec<LocalResult>,
 ) {
-    configs::add_denied(&mut response.responses, denied, |resource| AlterConfigsResourceResponse {
-        error_code: resource.error.code(),
-        error_message: Some(resource.error.message().into()),
-        resource_type: resource.resource_type,
-        resource_name: resource.resource_name.into(),
-        ..Default::default()
+    configs::add_local(&mut response.responses, local, |resource| {
+        let (error_code, error_message) = configs::code_and_message(resource.outcome);
+        AlterConfigsResourceResponse {
+            error_code,
+            error_message,
+            resource_type: resource.resource_type,
+            resource_name: resource.resource_name.into(),
+            ..Default::default()
+        }
     });
 }
