@@ -704,6 +704,20 @@ fn a_client_without_credentials_reports_that_the_listener_may_require_sasl() {
 }
 
 #[test]
+fn a_denied_coordinator_lookup_creates_no_topic() {
+    let (broker, mut operator) = start();
+    let mut client = Client::new(&broker);
+    for (key_type, kind, name) in [
+        (0, ResourceType::Group, "__consumer_offsets"),
+        (1, ResourceType::TransactionalId, "__transaction_state"),
+    ] {
+        let find = FindCoordinatorRequest { key_type, key: "k".into(), ..Default::default() };
+        assert_eq!(client.call(&find, 3, |found| ErrorCode(found.error_code)), authorization_error(kind));
+        assert!(operator.topics().expect("listed").iter().all(|topic| topic.name != name));
+    }
+}
+
+#[test]
 fn a_regex_subscription_matches_only_topics_that_the_member_may_describe() {
     let (broker, mut operator) = start();
     create_topic(&broker, &mut operator);

@@ -1,9 +1,9 @@
 //! FindCoordinator (key 10): which broker coordinates a group or a transactional id.
 //!
 //! The coordinator is the leader of the key's partition of `__consumer_offsets` or `__transaction_state`. The
-//! first request creates the topic and waits for it, whereas Kafka returns COORDINATOR_NOT_AVAILABLE in the
-//! meantime. There is no share coordinator. Source: `KafkaApis.handleFindCoordinatorRequest`,
-//! `FindCoordinatorResponse.prepareOldResponse`.
+//! first authorized request creates the topic and waits for it, whereas Kafka returns
+//! COORDINATOR_NOT_AVAILABLE in the meantime. There is no share coordinator. Source:
+//! `KafkaApis.handleFindCoordinatorRequest`, `FindCoordinatorResponse.prepareOldResponse`.
 
 use std::borrow::Cow;
 
@@ -29,12 +29,17 @@ const FIRST_VERSION_WITH_SHARE: i16 = 6;
 pub(crate) async fn handle(call: Call) -> HandlerResult {
     let request: FindCoordinatorRequest<'_> = call.decode()?;
     let shard = &call.shard;
+    let keys = match call.version {
+        FIRST_VERSION_WITH_KEYS.. => &request.coordinator_keys[..],
+        _ => std::slice::from_ref(&request.key),
+    };
+    let is_any_allowed = |kind| keys.iter().any(|key| call.is_visible(Operation::Describe, kind, key));
     let (ensured, topic) = match request.key_type {
-        GROUP => {
+        GROUP if is_any_allowed(ResourceType::Group) => {
             let ensured = coordinator_topic::ensure_offsets_topic(shard).await;
             (ensured, shard.groups.coordinators.topic())
         }
-        TRANSACTION => {
+        TRANSACTION if is_any_allowed(ResourceType::TransactionalId) => {
             let ensured = coordinator_topic::ensure_transactions_topic(shard).await;
             (ensured, shard.transactions.coordinators.topic())
         }
