@@ -12,7 +12,7 @@
 use broker_runtime::placement::ShardId;
 
 /// The number of calls in one evaluation window.
-const WINDOW_CALLS: u32 = 64;
+pub(super) const WINDOW_CALLS: u32 = 64;
 /// The minimum time between a connection's first and second move.
 const COOLDOWN_MS: u64 = 10_000;
 /// The maximum number of times that the cooldown doubles, once per move.

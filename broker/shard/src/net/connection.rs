@@ -307,6 +307,7 @@ pub(super) async fn serve_moved(net: Rc<Net>, moved: MovedConnection) {
     state.is_authenticated = Cell::new(moved.is_authenticated);
     state.software = moved.software;
     state.fetch_session = Cell::new(moved.fetch_session);
+    state.busy_time = Cell::new(moved.busy_time);
     state.alive = moved.alive;
     state.affinity = RefCell::new(moved.affinity);
     state.affinity.get_mut().on_moved(net.now_ms());
@@ -414,6 +415,7 @@ impl Driver {
             is_authenticated: connection.is_authenticated.get(),
             software: connection.software.clone(),
             fetch_session: connection.fetch_session.get(),
+            busy_time: connection.busy_time.get(),
             alive: connection.alive.clone(),
             affinity: connection.affinity.take(),
             reader: self.reader,
@@ -553,7 +555,8 @@ impl Driver {
             && self.zero_copy.is_idle()
             && self.pending_permit.is_none()
             && self.close_reason.is_none();
-        self.moving_to.filter(|_| is_quiescent)
+        // A pause and its timer belong to this shard, so the move waits for its end.
+        self.moving_to.filter(|_| is_quiescent && !self.connection.is_paused())
     }
 
     /// Whether reading is suspended so that a pipelining client becomes quiescent for a move. Applies only

@@ -8,6 +8,7 @@ use std::cell::{OnceCell, RefCell};
 use std::net::SocketAddr;
 use std::os::fd::OwnedFd;
 use std::rc::Rc;
+use std::time::Duration;
 
 use broker_transport::net::listener::ListenerId;
 use broker_transport::net::tls::Tls;
@@ -29,6 +30,7 @@ pub struct MovedConnection {
     pub(super) is_authenticated: bool,
     pub(super) software: OnceCell<ClientSoftware>,
     pub(super) fetch_session: i32,
+    pub(super) busy_time: Option<Duration>,
     pub(super) alive: OnceCell<tokio::sync::watch::Sender<()>>,
     pub(super) affinity: Affinity,
     pub(super) reader: FrameReader,

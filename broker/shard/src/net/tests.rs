@@ -56,6 +56,8 @@ const DEFERRED_SHARD_CALL: i16 = 0;
 const ECHO_AND_CLOSE: i16 = 9;
 /// Responds with the number of held requests, as one byte.
 const COUNT_HELD: i16 = 10;
+/// Like `SHARD_CALL`, but pauses the connection for longer than any test runs.
+const THROTTLED_SHARD_CALL: i16 = 11;
 /// The shard count of multi-shard servers.
 const SHARDS: usize = 2;
 /// The timeout that turns a hang into a failure. No passing test reaches it.
@@ -229,7 +231,7 @@ fn services(shard: &Rc<TestShard>, moves: Arc<AtomicU64>) -> Services {
 
 fn handle(
     shard: &Rc<TestShard>,
-    connection: &Connection,
+    connection: &Rc<Connection>,
     frame: Bytes,
 ) -> LocalBoxFuture<'static, DispatchOutcome> {
     let ready = |outcome| std::future::ready(outcome).boxed_local();
@@ -256,6 +258,11 @@ fn handle(
         COARSE => ready(large_response(COARSE_SEGMENTS, COARSE_SEGMENT_BYTES)),
         SHARD_CALL => {
             connection.record_affinity(ShardId(frame[8].into()), SHARDS);
+            ready(echo_with_shard_id(shard, &frame))
+        }
+        THROTTLED_SHARD_CALL => {
+            connection.record_affinity(ShardId(frame[8].into()), SHARDS);
+            connection.pause(3_600_000);
             ready(echo_with_shard_id(shard, &frame))
         }
         DEFERRED_SHARD_CALL => {

@@ -2,6 +2,7 @@
 //! shard.
 
 use super::*;
+use crate::net::affinity::WINDOW_CALLS;
 
 const BUDGET_BYTES: u64 = 64 << 20;
 
@@ -159,5 +160,24 @@ fn a_connection_stays_on_its_shard_when_moves_are_disabled() {
         client.write_all(&shard_request(SHARD_CALL, 1 - initial_shard, number)).expect("sent");
         assert_eq!(read_shard_and_number(&mut client), (initial_shard, number));
     }
+    assert_clean_stop(server);
+}
+
+#[test]
+fn a_throttled_connection_does_not_move() {
+    let server = start();
+    let [_throttled, (mut unthrottled, target)] = [THROTTLED_SHARD_CALL, SHARD_CALL].map(|last_key| {
+        let mut client = server.connect();
+        let target = 1 - shard_of(&mut client);
+        // The last call completes the second window, which decides the move.
+        for number in 2..=2 * WINDOW_CALLS {
+            let key = if number == 2 * WINDOW_CALLS { last_key } else { SHARD_CALL };
+            client.write_all(&shard_request(key, target, number)).expect("sent");
+            assert_eq!(read_shard_and_number(&mut client), (1 - target, number));
+        }
+        (client, target)
+    });
+    assert_eq!(shard_of(&mut unthrottled), target);
+    assert_eq!(server.moves(), 1);
     assert_clean_stop(server);
 }
