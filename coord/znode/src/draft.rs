@@ -9,6 +9,7 @@ use protocol::zookeeper::Stat;
 use super::access::entry_bytes;
 use super::node::{ChildStats, NodeState};
 use super::path;
+use super::quota::StagedUsage;
 use super::record::ZnodeRecord;
 use super::tree::Tree;
 
@@ -26,6 +27,8 @@ pub struct Draft<'t> {
     pub records: Vec<ZnodeRecord>,
     /// The total size of the ACLs in `records`.
     pub acl_bytes: usize,
+    /// What the changes count against quotas.
+    pub usage: StagedUsage,
 }
 
 impl<'t> Draft<'t> {
@@ -38,6 +41,7 @@ impl<'t> Draft<'t> {
             child_stats: BTreeMap::new(),
             records: Vec::new(),
             acl_bytes: 0,
+            usage: StagedUsage::default(),
         }
     }
 

@@ -34,6 +34,10 @@ pub struct Quotas {
     path_bytes: usize,
 }
 
+/// The nodes and bytes that a transaction has added so far, by the path of the quota's subtree.
+#[derive(Debug, Default)]
+pub struct StagedUsage(BTreeMap<Box<str>, (i64, i64)>);
+
 /// Parses the hard limits on nodes and on bytes.
 fn hard_limits(text: &str) -> (i64, i64) {
     let value = |key: &str| {
@@ -124,21 +128,31 @@ impl Quotas {
         self.by_path.insert(subtree.into(), Quota { count_max, bytes_max, count, bytes });
     }
 
-    /// Checks whether `count` nodes and `bytes` bytes may be added at a path.
+    /// Adds `count` nodes and `bytes` bytes at a path to a transaction's usage. Both may be negative.
     ///
     /// # Errors
     /// QUOTA_EXCEEDED if quotas are enforced and that would exceed a hard limit.
-    pub fn check(&self, path: &str, count: i64, bytes: i64) -> Result<(), ErrorCode> {
-        if !self.is_enforced || self.by_path.is_empty() {
+    pub fn charge(
+        &self,
+        staged: &mut StagedUsage,
+        path: &str,
+        count: i64,
+        bytes: i64,
+    ) -> Result<(), ErrorCode> {
+        if !self.is_enforced || self.by_path.is_empty() || path::is_within(path, path::ZOOKEEPER) {
             return Ok(());
         }
-        let is_exceeded = |path: &str| {
-            self.by_path.get(path).is_some_and(|quota| {
-                count > 0 && quota.count + count > quota.count_max
-                    || bytes > 0 && quota.bytes + bytes > quota.bytes_max
-            })
-        };
-        if path::ancestors(path).any(is_exceeded) { Err(ErrorCode::QUOTA_EXCEEDED) } else { Ok(()) }
+        for (subtree, quota) in path::ancestors(path).filter_map(|path| self.by_path.get_key_value(path)) {
+            let (staged_count, staged_bytes) = staged.0.entry(subtree.clone()).or_default();
+            *staged_count += count;
+            *staged_bytes += bytes;
+            if count > 0 && quota.count + *staged_count > quota.count_max
+                || bytes > 0 && quota.bytes + *staged_bytes > quota.bytes_max
+            {
+                return Err(ErrorCode::QUOTA_EXCEEDED);
+            }
+        }
+        Ok(())
     }
 
     /// Generates the data of a `zookeeper_stats` node: the usage of its subtree.

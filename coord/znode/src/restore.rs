@@ -101,7 +101,7 @@ pub(super) fn restore(
     let (existing_bytes, created) =
         (existing.as_ref().map(NodeState::data_bytes), existing.map(|node| node.created));
     let added_bytes = copy.data.map_or(0, <[u8]>::len) as i64 - existing_bytes.unwrap_or(0) as i64;
-    context.quotas.check(copy.path, i64::from(created.is_none()), added_bytes)?;
+    context.quotas.charge(&mut draft.usage, copy.path, i64::from(created.is_none()), added_bytes)?;
     let state = NodeState {
         data: copy.data.map(Rc::from),
         acl: Rc::new(acl),

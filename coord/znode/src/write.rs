@@ -172,7 +172,7 @@ fn create(
     if context.is_full {
         return Err(ErrorCode::QUOTA_EXCEEDED);
     }
-    context.quotas.check(&path, 1, data.map_or(0, <[u8]>::len) as i64)?;
+    context.quotas.charge(&mut draft.usage, &path, 1, data.map_or(0, <[u8]>::len) as i64)?;
     let state = NodeState {
         data: data.map(Rc::from),
         acl: Rc::new(acl),
@@ -200,6 +200,8 @@ fn delete(draft: &mut Draft<'_>, context: Context<'_>, path: &str, version: i32)
     if draft.child_stats(path).1 > 0 {
         return Err(ErrorCode::NOT_EMPTY);
     }
+    let bytes = node.data_bytes() as i64;
+    context.quotas.charge(&mut draft.usage, path, -1, -bytes)?;
     draft.delete(path);
     Ok(())
 }
@@ -218,12 +220,13 @@ fn set_data(
     if added_bytes > 0 && context.is_full {
         return Err(ErrorCode::QUOTA_EXCEEDED);
     }
-    context.quotas.check(path, 0, added_bytes)?;
+    let node = node.with_data(data.map(Rc::from));
+    context.quotas.charge(&mut draft.usage, path, 0, added_bytes)?;
     let state = NodeState {
         version: next_version(node.version, version)?,
         modified: draft.zxid,
         modified_ms: draft.now_ms,
-        ..node.with_data(data.map(Rc::from))
+        ..node
     };
     draft.set(path, state);
     Ok(draft.stat(path).expect("looked up above"))

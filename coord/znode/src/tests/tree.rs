@@ -207,6 +207,31 @@ fn quotas_track_their_subtree_and_hard_limits_are_enforced() {
 }
 
 #[test]
+fn quotas_count_the_earlier_operations_of_a_transaction() {
+    let mut server =
+        Server::with_settings(ZnodeSettings { enforces_quotas: true, ..ZnodeSettings::default() });
+    let client = server.connect();
+    server.create(&client, "/a", 0).unwrap();
+    server.create(&client, "/zookeeper/quota/a", 0).unwrap();
+    let limits = create("/zookeeper/quota/a/zookeeper_limits", b"byteHardLimit=4;countHardLimit=2", 0);
+    server.call(&client, &Request::Op(limits), |_| ()).unwrap();
+    let grow = Op::SetData { path: "/a", data: Some(b"xxx"), version: -1 };
+    let delete = Op::Delete { path: "/a/1", version: -1 };
+    for (ops, expected) in [
+        (vec![create("/a/1", b"", 0), create("/a/2", b"", 0)], Some(1)),
+        (vec![grow, create("/a/1", b"xx", 0)], Some(1)),
+        (vec![create("/a/1", b"xxx", 0), delete, create("/a/2", b"xxx", 0)], None),
+    ] {
+        let rejected = server.call(&client, &Request::Multi(ops), |reply| {
+            let Reply::Multi(results) = reply else { panic!("{reply:?}") };
+            results.iter().position(|result| *result == OpResult::Error(ErrorCode::QUOTA_EXCEEDED))
+        });
+        assert_eq!(rejected, Ok(expected));
+    }
+    assert_eq!(server.children(&client, "/a", false).unwrap(), ["2"]);
+}
+
+#[test]
 fn small_requests_cannot_allocate_gigabytes() {
     let mut server = Server::new();
     let client = server.connect();
