@@ -342,6 +342,8 @@ impl Coordinator for GroupCoordinator {
                     member_ids.iter().for_each(|member_id| operation.restart_session(member_id));
                     if member_ids.len() > max_size {
                         operation.prepare_rebalance("group exceeds group.max.size");
+                    } else if !member_ids.is_empty() && operation.group.leader_id().is_none() {
+                        operation.prepare_rebalance("group was downgraded to a classic group");
                     }
                 }));
             }

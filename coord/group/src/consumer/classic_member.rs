@@ -116,7 +116,7 @@ pub(super) fn join(
     let size = draft.size_after_member_change();
     let downgraded = should_downgrade.then_some(needs_rebalance);
     if should_downgrade {
-        migration::downgrade(&mut draft, &[]);
+        migration::downgrade(&mut draft, &[], needs_rebalance);
     }
     let protocol_name = first.name.to_string();
     Ok(JoinResult { records: draft.into_records(), size, member_epoch, protocol_name, downgraded })

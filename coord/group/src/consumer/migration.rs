@@ -40,9 +40,9 @@ pub(super) fn should_downgrade(
 }
 
 /// Replaces the consumer group with a classic group of the remaining members. The group epoch becomes the
-/// generation, and their targets become their assignments. The caller must trigger a rebalance if any member
-/// has left.
-pub(super) fn downgrade(draft: &mut Draft<'_>, leaving: &[Rc<str>]) {
+/// generation, and their targets become their assignments. If `needs_rebalance`, the caller must trigger one,
+/// and the group is stored without a leader, so that a coordinator that loads it does the same.
+pub(super) fn downgrade(draft: &mut Draft<'_>, leaving: &[Rc<str>], needs_rebalance: bool) {
     let group = draft.group().clone();
     for record in draft.builder.all_tombstones(&group) {
         draft.push(record);
@@ -72,7 +72,7 @@ pub(super) fn downgrade(draft: &mut Draft<'_>, leaving: &[Rc<str>]) {
     let value = GroupMetadataValue {
         protocol_type: consumer_protocol::PROTOCOL_TYPE.into(),
         generation: group.group_epoch,
-        leader: remaining.keys().next().map(|id| id.to_string().into()),
+        leader: remaining.keys().next().filter(|_| !needs_rebalance).map(|id| id.to_string().into()),
         current_state_timestamp: draft.env.now.0,
         members: members.collect(),
         protocol: protocol.clone().map(Into::into),

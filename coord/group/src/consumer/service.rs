@@ -313,7 +313,7 @@ impl GroupCoordinator {
         let is_downgrade = migration::should_downgrade(&env, group, member_ids, false);
         let mut draft = Draft::new(&env, group_id, Cow::Borrowed(group));
         match is_downgrade {
-            true => migration::downgrade(&mut draft, member_ids),
+            true => migration::downgrade(&mut draft, member_ids, true),
             false => draft.remove_members(member_ids),
         }
         let records = draft.into_records();

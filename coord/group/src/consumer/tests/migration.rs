@@ -101,8 +101,12 @@ fn upgrades_and_downgrades_survive_a_crash() {
     harness.heartbeat("new", -1, None);
     harness.crash();
     assert_eq!(harness.group_type(), GroupType::Classic);
-    // The crash preceded the rebalance, but a member of the old generation must still rejoin.
+    // The crash preceded the rebalance, so the new coordinator starts it.
     assert_eq!(harness.classic_heartbeat(&classic, generation), ErrorCode::ILLEGAL_GENERATION);
+    assert_eq!(harness.classic_heartbeat(&classic, generation + 1), ErrorCode::REBALANCE_IN_PROGRESS);
+    let token = harness.classic_join(&eager(&classic));
+    let joined = harness.take_join_response(token).expect("all have joined");
+    assert_eq!((joined.leader.as_ref(), joined.generation_id), (classic.as_str(), generation + 2));
 }
 
 #[test]
@@ -256,6 +260,8 @@ fn a_static_rejoin_with_the_classic_protocol_downgrades_without_a_rebalance() {
         panic!("expected a classic group")
     };
     assert_eq!((group.state(), group.members().len()), (ClassicGroupState::Stable, 2));
+    harness.crash();
+    assert_eq!(harness.classic_heartbeat(&classic, generation + 1), ErrorCode::NONE);
 }
 
 #[test]
