@@ -122,7 +122,8 @@ fn unescape(text: &str) -> Option<String> {
                 Some('r') => '\r',
                 Some('f') => '\u{c}',
                 Some('u') => {
-                    let digits = characters.as_str().get(..4)?;
+                    // `from_str_radix` accepts a sign.
+                    let digits = characters.as_str().get(..4).filter(|digits| !digits.starts_with('+'))?;
                     units.push(u16::from_str_radix(digits, 16).ok()?);
                     characters = characters.as_str()[4..].chars();
                     continue;
@@ -174,6 +175,7 @@ mod tests {
         ]);
         assert_eq!(read(text), expected);
         assert_eq!(parse(b"a=1\r\nb=\\u12"), Err(PropertiesError { line: 2 }));
+        assert_eq!(parse(b"a=\\u+123"), Err(PropertiesError { line: 1 }));
     }
 
     #[test]
