@@ -87,8 +87,6 @@ pub struct GroupConfig {
     pub offsets_retention_check_interval_ms: i64,
     /// `offset.metadata.max.bytes`: the maximum size of a committed offset's metadata.
     pub offset_metadata_max_bytes: i32,
-    /// `offsets.commit.timeout.ms`: how long a commit may wait to become durable, in ms. Currently unused.
-    pub offsets_commit_timeout_ms: i32,
     /// `offsets.topic.num.partitions`: the partition count of `__consumer_offsets`.
     pub offsets_topic_num_partitions: i32,
     /// `offsets.topic.segment.bytes`: the segment size of `__consumer_offsets`.
@@ -120,7 +118,6 @@ impl Default for GroupConfig {
             offsets_retention_minutes: 10_080,
             offsets_retention_check_interval_ms: 600_000,
             offset_metadata_max_bytes: 4_096,
-            offsets_commit_timeout_ms: 5_000,
             offsets_topic_num_partitions: 50,
             offsets_topic_segment_bytes: 104_857_600,
             planted: Planted::default(),
