@@ -31,7 +31,7 @@ pub struct SegmentMeta {
     /// Whether `max_timestamp` comes from the time index, which has no checksum. Such a value is neither
     /// checkpointed nor a reason to delete.
     pub is_timestamp_unverified: bool,
-    /// The timestamp of the first batch in milliseconds, if known.
+    /// The largest timestamp of the first batch in milliseconds, if known.
     pub first_timestamp: Option<i64>,
     /// The broker's wall-clock time at the first append. After a restart, the same as `modified_ms`.
     pub created_ms: i64,

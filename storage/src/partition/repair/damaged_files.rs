@@ -241,7 +241,7 @@ impl<D: Disk> LogInner<D> {
     }
 
     /// Hard-links a segment file under a quarantine name, so that it survives being replaced. Earlier
-    /// quarantined versions are kept.
+    /// quarantined versions are kept; once there are `QUARANTINED_VERSIONS_MAX`, no more are added.
     pub(crate) async fn quarantine_segment(
         &self,
         base_offset: Offset,
