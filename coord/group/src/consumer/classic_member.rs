@@ -27,7 +27,7 @@ pub(super) fn needs_member_id(api_version: i16, request: &JoinGroupRequest<'_>) 
         && request.group_instance_id.is_none()
 }
 
-/// Rejects the member if the group is full or its protocols are incompatible.
+/// Rejects a new member if the group is full, and any member whose protocols are incompatible.
 pub(super) fn check_join(
     draft: &Draft<'_>,
     member_id: &str,

@@ -69,7 +69,8 @@ impl GroupCoordinator {
         self.consumer.overrides = overrides;
     }
 
-    /// Applies dynamic broker configs.
+    /// Replaces the defaults and ranges of the bounded group configs, which dynamic broker configs can
+    /// change.
     pub fn set_group_defaults(&mut self, defaults: &[coord_base::config::group::bounded::BoundedConfig]) {
         if self.config.bounded != defaults {
             Rc::make_mut(&mut self.config).bounded.copy_from_slice(defaults);
