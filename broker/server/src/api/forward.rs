@@ -130,7 +130,7 @@ async fn authorize_and_forward(call: &Call) -> ForwardResult {
 fn has_cluster_permissions(call: &Call) -> bool {
     let mut required =
         call.spec.permissions.iter().filter(|permission| permission.resource_type == ResourceType::Cluster);
-    required.all(|permission| call.is_visible(permission.operation, ResourceType::Cluster, CLUSTER_NAME))
+    required.all(|permission| call.is_authorized(permission.operation, ResourceType::Cluster, CLUSTER_NAME))
 }
 
 /// Returns whether the client may create a token for the requested owner. A client's own tokens need no
@@ -143,7 +143,7 @@ fn may_create_token(call: &Call) -> Result<bool, FatalRequestError> {
     let owner = tokens::principal(request.owner_principal_type.as_deref().unwrap_or_default(), name);
     Ok(owner.is_ok_and(|owner| {
         owner == call.session.principal
-            || call.is_visible(Operation::CreateTokens, ResourceType::User, owner.as_str())
+            || call.is_authorized(Operation::CreateTokens, ResourceType::User, owner.as_str())
     }))
 }
 

@@ -61,8 +61,8 @@ impl Call {
         self.authorize(operation, ResourceType::Cluster, CLUSTER_NAME)
     }
 
-    /// Whether to include a resource in a listing. Denials are not logged.
-    pub fn is_visible(&self, operation: Operation, resource_type: ResourceType, name: &str) -> bool {
+    /// Whether the client has the permission. Denials are not logged.
+    pub fn is_authorized(&self, operation: Operation, resource_type: ResourceType, name: &str) -> bool {
         self.assert_permission_declared(operation, resource_type);
         self.with_authorizer(|authorizer| authorizer.allows_unaudited(operation, resource_type, name))
     }

@@ -19,7 +19,7 @@ pub(super) fn authorize(call: &Call, group: &str, edit: &mut ConfigEdit) -> Resu
         return Err((ErrorCode::INVALID_CONFIG, format!("Unknown group config name: {DEAD_LETTER_OWNER}")));
     }
     // A client with ALTER on the cluster is not restricted, because it could grant itself any permission.
-    let is_unrestricted = call.is_visible(Operation::Alter, ResourceType::Cluster, CLUSTER_NAME);
+    let is_unrestricted = call.is_authorized(Operation::Alter, ResourceType::Cluster, CLUSTER_NAME);
     // Below format version 3 no owner can be stored, but a deployment script must still be able to reapply
     // unchanged configs.
     let (image, name) = (call.shard.image(), DEAD_LETTER_OWNER.to_owned());

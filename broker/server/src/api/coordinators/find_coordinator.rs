@@ -33,7 +33,7 @@ pub(crate) async fn handle(call: Call) -> HandlerResult {
         FIRST_VERSION_WITH_KEYS.. => &request.coordinator_keys[..],
         _ => std::slice::from_ref(&request.key),
     };
-    let is_any_allowed = |kind| keys.iter().any(|key| call.is_visible(Operation::Describe, kind, key));
+    let is_any_allowed = |kind| keys.iter().any(|key| call.is_authorized(Operation::Describe, kind, key));
     let (ensured, topic) = match request.key_type {
         GROUP if is_any_allowed(ResourceType::Group) => {
             let ensured = coordinator_topic::ensure_offsets_topic(shard).await;

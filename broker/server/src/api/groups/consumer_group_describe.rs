@@ -67,5 +67,5 @@ fn may_describe_topics(call: &Call, group: &DescribedGroup<'_>) -> bool {
     let subscribed =
         group.members.iter().flat_map(|member| &member.subscribed_topic_names).map(|name| &**name);
     let topics: BTreeSet<&str> = assigned.chain(subscribed).collect();
-    topics.into_iter().all(|topic| call.is_visible(Operation::Describe, ResourceType::Topic, topic))
+    topics.into_iter().all(|topic| call.is_authorized(Operation::Describe, ResourceType::Topic, topic))
 }

@@ -22,9 +22,9 @@ pub(crate) async fn handle(call: Call) -> HandlerResult {
     let response = match coordinate::read_all::<GroupCoordinator, _, _>(&call.shard, list).await {
         Ok(found) => {
             let may_describe_cluster =
-                call.is_visible(Operation::Describe, ResourceType::Cluster, CLUSTER_NAME);
+                call.is_authorized(Operation::Describe, ResourceType::Cluster, CLUSTER_NAME);
             let is_visible = |name: &str| {
-                may_describe_cluster || call.is_visible(Operation::Describe, ResourceType::Group, name)
+                may_describe_cluster || call.is_authorized(Operation::Describe, ResourceType::Group, name)
             };
             let groups = found.into_iter().flatten().filter(|group| is_visible(&group.group_id));
             ListGroupsResponse { groups: groups.collect(), ..Default::default() }

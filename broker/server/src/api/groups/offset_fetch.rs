@@ -65,7 +65,7 @@ fn filter_authorized<'a>(
 ) -> OffsetFetchResponseGroup<'a> {
     let has_ids = call.version >= FIRST_VERSION_WITH_TOPIC_IDS;
     let is_denied = |topic: &OffsetFetchResponseTopics<'_>| {
-        !call.is_visible(Operation::Describe, ResourceType::Topic, &topic.name)
+        !call.is_authorized(Operation::Describe, ResourceType::Topic, &topic.name)
     };
     if requested.topics.is_none() {
         found.topics.retain(|topic| !is_denied(topic));

@@ -64,7 +64,7 @@ fn finish_description(
             .map(|topic| &topic.name)
             .chain(&subtopology.source_topics)
             .chain(&subtopology.repartition_sink_topics);
-        topics.all(|topic| call.is_visible(Operation::Describe, ResourceType::Topic, topic))
+        topics.all(|topic| call.is_authorized(Operation::Describe, ResourceType::Topic, topic))
     });
     if !may_describe_topics {
         let message = "The group has topics that the client is not authorized to describe.";

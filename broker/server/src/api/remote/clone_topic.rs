@@ -29,7 +29,7 @@ pub(crate) async fn handle(call: Call) -> HandlerResult {
 pub(crate) fn authorize(call: &Call, request: &CloneTopicRequest<'_>) -> Result<(), ErrorCode> {
     call.authorize(Operation::Read, ResourceType::Topic, &request.source)?;
     call.authorize(Operation::DescribeConfigs, ResourceType::Topic, &request.source)?;
-    if !call.is_visible(Operation::Create, ResourceType::Cluster, CLUSTER_NAME) {
+    if !call.is_authorized(Operation::Create, ResourceType::Cluster, CLUSTER_NAME) {
         call.authorize(Operation::Create, ResourceType::Topic, &request.name)?;
     }
     call.authorize(Operation::Write, ResourceType::Topic, &request.name)

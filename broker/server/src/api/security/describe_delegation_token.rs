@@ -33,7 +33,7 @@ pub(crate) async fn handle(call: Call) -> HandlerResult {
         Err(error) => return call.respond(&error_response(error)),
     };
     let may_describe = |owner: &Principal| match owner.aliases() {
-        [] => call.is_visible(Operation::DescribeTokens, ResourceType::User, owner.as_str()),
+        [] => call.is_authorized(Operation::DescribeTokens, ResourceType::User, owner.as_str()),
         _ => call.with_authorizer(|authorizer| {
             authorizer
                 .access_rights()
@@ -43,7 +43,7 @@ pub(crate) async fn handle(call: Call) -> HandlerResult {
     let is_visible = |token: &&DelegationToken| {
         owners.as_ref().is_none_or(|owners| owners.iter().any(|owner| token.is_owner_or_renewer(owner)))
             && (token.is_owner_or_renewer(&call.session.principal)
-                || call.is_visible(Operation::Describe, ResourceType::DelegationToken, &token.id)
+                || call.is_authorized(Operation::Describe, ResourceType::DelegationToken, &token.id)
                 || may_describe(&token.owner))
     };
     let image = call.shard.image();

@@ -96,7 +96,7 @@ async fn describe<'a>(call: &Call, group: &RequestGroup<'a>) -> Result<Vec<Topic
     let visible = by_topic(states.keys().map(|id| (*id, id.partition.0))).into_iter().filter_map(
         |(topic_id, indexes)| {
             let name = &image.topic_by_id(topic_id)?.name;
-            call.is_visible(Operation::Describe, ResourceType::Topic, name)
+            call.is_authorized(Operation::Describe, ResourceType::Topic, name)
                 .then(|| topic(name.to_string().into(), &indexes))
         },
     );

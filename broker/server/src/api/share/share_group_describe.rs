@@ -42,7 +42,7 @@ async fn describe(call: &Call, name: &str) -> Result<DescribedGroup<'static>, Gr
     let group = coordinate::read(call, name, GroupCoordinator::describe_share_group).await??;
     let topics: BTreeSet<_> =
         group.members.iter().flat_map(|member| &member.subscribed_topic_names).collect();
-    if !topics.into_iter().all(|topic| call.is_visible(Operation::Describe, ResourceType::Topic, topic)) {
+    if !topics.into_iter().all(|topic| call.is_authorized(Operation::Describe, ResourceType::Topic, topic)) {
         return Err(GroupError::new(
             ErrorCode::TOPIC_AUTHORIZATION_FAILED,
             "The group has topics that the client is not authorized to describe.",

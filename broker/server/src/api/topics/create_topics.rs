@@ -55,7 +55,7 @@ pub(crate) async fn handle(call: Call) -> HandlerResult {
 
 /// Removes the topics that the client may not create, and returns their names.
 pub(crate) fn take_denied(call: &Call, request: &mut CreateTopicsRequest<'_>) -> Vec<String> {
-    let may_create_any = call.is_visible(Operation::Create, ResourceType::Cluster, CLUSTER_NAME);
+    let may_create_any = call.is_authorized(Operation::Create, ResourceType::Cluster, CLUSTER_NAME);
     let may_create = |name: &str| {
         let is_reserved = names::is_reserved(name) && !call.session.is_node;
         !is_reserved
@@ -70,7 +70,7 @@ pub(crate) fn amend_response(call: &Call, response: &mut CreateTopicsResponse<'_
     let error = ErrorCode::TOPIC_AUTHORIZATION_FAILED;
     for result in &mut response.topics {
         if result.error_code == 0
-            && !call.is_visible(Operation::DescribeConfigs, ResourceType::Topic, &result.name)
+            && !call.is_authorized(Operation::DescribeConfigs, ResourceType::Topic, &result.name)
         {
             *result = CreatableTopicResult {
                 name: std::mem::take(&mut result.name),

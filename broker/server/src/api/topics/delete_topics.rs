@@ -151,12 +151,12 @@ fn authorize(
         return Err(error_result(selector, ErrorCode::TOPIC_AUTHORIZATION_FAILED, text));
     }
     call.authorize(Operation::Delete, ResourceType::Topic, name).map_err(|error| {
-        if image.topic(name).is_none() && call.is_visible(Operation::Describe, ResourceType::Topic, name) {
+        if image.topic(name).is_none() && call.is_authorized(Operation::Describe, ResourceType::Topic, name) {
             let unknown = CoordError::UnknownTopicOrPartition;
             return error_result(selector, unknown.code(), unknown.to_string());
         }
         let mut rejected = error_result(selector, error, "Authorization failed.".to_owned());
-        if rejected.name.is_none() && call.is_visible(Operation::Describe, ResourceType::Topic, name) {
+        if rejected.name.is_none() && call.is_authorized(Operation::Describe, ResourceType::Topic, name) {
             rejected.name = Some(Cow::Owned(name.to_owned()));
         }
         rejected

@@ -81,7 +81,7 @@ struct Page<'a> {
 
 impl<'a> Page<'a> {
     fn may_describe(&self, topic: &str) -> bool {
-        self.call.is_visible(Operation::Describe, ResourceType::Topic, topic)
+        self.call.is_authorized(Operation::Describe, ResourceType::Topic, topic)
     }
 
     /// Adds a topic's partitions, starting at index `first`. Returns false if the page is full.

@@ -31,7 +31,7 @@ pub(crate) const AUTHORIZED_OPERATIONS_OMITTED: i32 = i32::MIN;
 pub(crate) fn cluster_operations(call: &Call, is_requested: bool) -> i32 {
     match is_requested {
         false => AUTHORIZED_OPERATIONS_OMITTED,
-        true if call.is_visible(Operation::Describe, ResourceType::Cluster, CLUSTER_NAME) => {
+        true if call.is_authorized(Operation::Describe, ResourceType::Cluster, CLUSTER_NAME) => {
             call.authorized_operations(ResourceType::Cluster, CLUSTER_NAME)
         }
         true => 0,
@@ -83,7 +83,7 @@ pub(crate) async fn handle(call: Call) -> HandlerResult {
 /// Auto-creation requires DESCRIBE on the topic, and CREATE on the topic or the cluster.
 fn authorize_auto_creation(call: &Call, topic: &str) -> Result<(), ErrorCode> {
     call.authorize(Operation::Describe, ResourceType::Topic, topic)?;
-    match call.is_visible(Operation::Create, ResourceType::Cluster, CLUSTER_NAME) {
+    match call.is_authorized(Operation::Create, ResourceType::Cluster, CLUSTER_NAME) {
         true => Ok(()),
         false => call.authorize(Operation::Create, ResourceType::Topic, topic),
     }
@@ -191,7 +191,7 @@ impl<'a> ResponseBuilder<'a> {
     }
 
     fn may_describe(&self, topic: &str) -> bool {
-        self.call.is_visible(Operation::Describe, ResourceType::Topic, topic)
+        self.call.is_authorized(Operation::Describe, ResourceType::Topic, topic)
     }
 
     fn operations(&self, topic: &str) -> i32 {

@@ -29,7 +29,9 @@ pub(crate) async fn handle(call: Call) -> HandlerResult {
             transactional_id: id.to_string().into(),
             ..Default::default()
         });
-        state.topics.retain(|topic| call.is_visible(Operation::Describe, ResourceType::Topic, &topic.topic));
+        state
+            .topics
+            .retain(|topic| call.is_authorized(Operation::Describe, ResourceType::Topic, &topic.topic));
         state
     });
     let transaction_states = rows.collect();

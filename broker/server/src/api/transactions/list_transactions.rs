@@ -33,7 +33,7 @@ pub(crate) async fn handle(call: Call) -> HandlerResult {
                 .into_iter()
                 .flatten()
                 .filter(|state| {
-                    call.is_visible(
+                    call.is_authorized(
                         Operation::Describe,
                         ResourceType::TransactionalId,
                         &state.transactional_id,
