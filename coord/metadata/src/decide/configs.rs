@@ -152,7 +152,6 @@ fn alter_one(
             check_broker(image, name)?;
             let configs = apply_edit(kind, image.resource_configs(kind, name), &resource.edit)?;
             broker::validate(&configs, &|config| rules.read_only.contains(config))?;
-            check_min_insync_replicas(image, name, &configs)?;
             check_cordoned(image, name, &configs)
                 .map_err(|error| CoordError::InvalidRequest(error.to_string()))?;
             coord_base::config::group::check_defaults(&configs, &rules.group)?;
@@ -237,23 +236,6 @@ fn check_broker(image: &MetadataImage, name: &str) -> Result<(), CoordError> {
         Some(_) => Ok(()),
         None => Err(CoordError::InvalidRequest(format!("No broker with id {id} is registered."))),
     }
-}
-
-/// Rejects a new per-broker `min.insync.replicas`: the controller derives the eligible leader replicas from
-/// the minimum, so every leader must use the same one (KIP-966). A stored value may be kept or deleted.
-fn check_min_insync_replicas(
-    image: &MetadataImage,
-    name: &str,
-    configs: &BTreeMap<String, String>,
-) -> Result<(), CoordError> {
-    let config = "min.insync.replicas";
-    let current = image.resource_configs(ConfigResourceType::Broker, name).get(config);
-    if !name.is_empty() && configs.get(config).is_some_and(|value| current != Some(value)) {
-        let message =
-            format!("{config} cannot be set for one broker. Set it for all brokers or for a topic.");
-        return Err(CoordError::InvalidConfig(message));
-    }
-    Ok(())
 }
 
 /// Validates a change of `cordoned.log.dirs`. An unchanged value is not checked again: it may name a

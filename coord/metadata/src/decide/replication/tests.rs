@@ -483,31 +483,6 @@ fn a_cluster_wide_min_isr_takes_effect_before_the_node_applies_it() {
 }
 
 #[test]
-fn a_per_broker_min_isr_can_only_be_kept_or_deleted() {
-    let mut image = Cluster::new("1").image;
-    let (resource_type, config) = (ConfigResourceType::Broker, "min.insync.replicas");
-    let stored = MetadataRecord::ResourceConfig {
-        resource_type,
-        resource_name: "1".to_owned(),
-        config: config.to_owned(),
-        value: Some("2".to_owned()),
-    };
-    image.replay(&stored).unwrap();
-    let alter = |broker: &str, op, value: &str| {
-        let change = ConfigChange { name: config.to_owned(), op, value: Some(value.to_owned()) };
-        let edit = ConfigEdit::Incremental(vec![change]);
-        let resource = AlterConfigs { resource_type, resource_name: broker.to_owned(), edit };
-        alter_configs(&image, &[resource], &config_rules(), false).reply.remove(0)
-    };
-    for broker in ["0", "1"] {
-        assert!(matches!(alter(broker, ConfigOp::Set, "3"), Err(CoordError::InvalidConfig(_))));
-    }
-    assert_eq!(alter("", ConfigOp::Set, "3"), Ok(()));
-    assert_eq!(alter("1", ConfigOp::Set, "2"), Ok(()));
-    assert_eq!(alter("1", ConfigOp::Delete, ""), Ok(()));
-}
-
-#[test]
 fn partitions_created_during_a_reassignment_get_the_original_replication_factor() {
     let mut cluster = Cluster::new("1");
     let (id, target) = (cluster.id(), Reassignment::To(BROKERS[1..].to_vec()));
