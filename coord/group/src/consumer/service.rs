@@ -167,6 +167,14 @@ impl GroupCoordinator {
         let env = Environment { rights: context.rights, ..self.environment() };
         let (mut records, group) = self.group_for_heartbeat(&env, group_id, request.member_epoch == 0)?;
         let is_upgrade = !records.is_empty() && !group.is_empty();
+        let mut migrated_sessions = Vec::new();
+        if is_upgrade {
+            migrated_sessions.extend(
+                group.members.iter().filter_map(|(id, member)| {
+                    Some((id.clone(), member.classic.as_ref()?.session_timeout_ms))
+                }),
+            );
+        }
         let draft = Draft::new(&env, group_id, group);
         let client = (context.client_id, context.client_host);
         let delay_ms = self.assignment_delay_ms(group_id).filter(|_| !is_upgrade);
@@ -189,6 +197,9 @@ impl GroupCoordinator {
                 operation.fail_waiting_joins(ErrorCode::REBALANCE_IN_PROGRESS);
                 operation.fail_waiting_syncs(ErrorCode::REBALANCE_IN_PROGRESS);
             }));
+            for (id, timeout_ms) in migrated_sessions {
+                self.schedule_consumer_timer(Timer::ConsumerSession(group_id.into(), id), timeout_ms);
+            }
         }
         self.mark_topics_checked(group_id);
         if heartbeat.has_new_target {

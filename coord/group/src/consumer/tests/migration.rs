@@ -310,3 +310,14 @@ fn committed_offsets_survive_migration() {
     harness.classic_join(&eager(""));
     assert!(harness.recovered().group(GROUP).is_some());
 }
+
+#[test]
+fn a_classic_member_that_is_dead_during_the_upgrade_times_out() {
+    let mut harness = harness();
+    harness.classic_group();
+    harness.join("new", &["foo"]);
+    assert_eq!(harness.group().members().len(), 2);
+    harness.advance(i64::from(SESSION_TIMEOUT_MS) + 1);
+    assert_eq!(harness.group().members().len(), 1);
+    assert!(harness.group().members().contains_key("new"));
+}
