@@ -9,7 +9,7 @@ use crate::error::StorageError;
 use crate::partition::aborted;
 use crate::partition::directory::{ignore_not_found, write_file, write_metadata};
 use crate::partition::log::PartitionLog;
-use crate::partition::repair::damaged_files::DAMAGED_SUFFIX;
+use crate::partition::repair::damaged_files::{DAMAGED_SUFFIX, LOST_SUFFIX};
 use crate::partition::segment::{file_name, parse_file_name};
 use crate::planted::PlantedBug;
 use crate::record_log::encode_file;
@@ -194,7 +194,7 @@ impl<D: Disk> LogMove<D> {
         Ok(total)
     }
 
-    /// The files that belong to the log: its segments, their indexes, and the `*.damaged` files.
+    /// The files that belong to the log: its segments, their indexes, and the `*.damaged` and `*.lost` files.
     async fn files(&self) -> Result<BTreeMap<String, FileState>, MoveError> {
         let log = &self.log.inner;
         if !self.log.is_movable() {
@@ -218,7 +218,7 @@ impl<D: Disk> LogMove<D> {
                     segments.binary_search_by_key(&base, |segment| segment.base_offset).ok()
                 });
             let revision = index.map(|index| segments[index].revision);
-            if revision.is_some() || file.name.ends_with(DAMAGED_SUFFIX) {
+            if revision.is_some() || file.name.ends_with(DAMAGED_SUFFIX) || file.name.ends_with(LOST_SUFFIX) {
                 let (generation, modified_ms) = ((truncations, revision.unwrap_or(0)), file.modified_ms);
                 files.insert(
                     file.name,

@@ -199,3 +199,26 @@ fn a_move_finishes_only_for_a_sealed_log_and_with_enough_free_space() {
     node.produce(&mut state, 1).unwrap();
     node.check(&state, "after the failed move");
 }
+
+#[test]
+fn a_move_keeps_the_files_of_an_accepted_loss() -> TestResult<()> {
+    const NAME: &str = "00000000000000000000.log.damaged.lost";
+    let (disk, mut state) = (SimDisk::new(1), ExternalState::default());
+    let mut node = Node::start(&disk, &state)?;
+    node.produce(&mut state, 6)?;
+    // The first move flushes the log to segments.
+    let copy = node.begin_move(&state)?;
+    node.switch(&mut state, copy)?;
+    let find = |directory: &str, name: &str| {
+        let is_match = |path: &PathBuf| path.starts_with(directory) && path.ends_with(name);
+        disk.files().into_iter().find(is_match).ok_or(format!("no {name} in {directory}"))
+    };
+    let segment = find(DIRECTORIES[1], "00000000000000000000.log")?;
+    disk.link(&segment, &segment.with_file_name(NAME));
+    let content = disk.content(&segment);
+
+    let copy = node.begin_move(&state)?;
+    node.switch(&mut state, copy)?;
+    assert_eq!(disk.content(&find(DIRECTORIES[0], NAME)?), content);
+    Ok(())
+}

@@ -33,7 +33,7 @@ const LOGGER: &str = "storage::partition::damaged_files";
 
 pub(crate) const SALVAGED_SUFFIX: &str = "salvaged";
 pub(crate) const DAMAGED_SUFFIX: &str = ".damaged";
-const LOST_SUFFIX: &str = ".lost";
+pub(crate) const LOST_SUFFIX: &str = ".lost";
 
 /// Whether a file holds batches salvaged from the journal.
 pub(crate) fn is_salvaged(name: &str) -> bool {
