@@ -5,7 +5,7 @@
 //!
 //! - `off` cuts the power. Nothing more becomes durable and requests block, so that the process that uses the
 //!   disk can be killed before it sees further results.
-//! - `lose_unsynced` waits until no file is open, discards all unsynced changes, and restores the power.
+//! - `forget` waits until no file is open, discards all unsynced changes, and restores the power.
 //! - `forget SEED` does the same, but a random part of the unsynced changes survives.
 //! - `room BYTES` limits the free space, and `room all` restores the initial capacity.
 
