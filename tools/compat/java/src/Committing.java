@@ -29,6 +29,11 @@ import org.apache.kafka.common.serialization.ByteArrayDeserializer;
  */
 public final class Committing {
     private static final long COMMIT_NANOS = 100_000_000;
+    /**
+     * A race in the client: after a leader change, its background thread invalidates a position that poll() has just checked.
+     * The application must then start a new consumer, which resumes from the committed offsets.
+     */
+    private static final String POSITION_RACE = "Cannot set a new position without a valid current position";
 
     private final AtomicBoolean stop = new AtomicBoolean();
     private final BufferedWriter log;
@@ -120,7 +125,12 @@ public final class Committing {
                 }
             }
         } catch (RuntimeException problem) {
-            say("error", number, problem.toString().replace('\n', ' '));
+            if (problem instanceof IllegalStateException && POSITION_RACE.equals(problem.getMessage())) {
+                problem.printStackTrace();
+                member(number);
+            } else {
+                say("error", number, problem.toString().replace('\n', ' '));
+            }
         }
     }
 
