@@ -182,12 +182,8 @@ pub fn alter_quotas(
     validate_only: bool,
 ) -> Result<Decision<Vec<Result<(), CoordError>>>, CoordError> {
     let mut records = Vec::new();
-    let mut seen = BTreeSet::new();
     let outcomes = commands.into_iter().map(|AlterQuotas { entity, changes }| {
         let entity = entity?;
-        if !seen.insert(entity.clone()) {
-            return Err(CoordError::InvalidRequest("Ignoring duplicate entity".to_owned()));
-        }
         let mut entity_records = Vec::new();
         for (name, value) in changes {
             let key = QuotaKey::from_name(&name)
@@ -345,13 +341,7 @@ mod tests {
             entity: entity.clone(),
             changes: changes.iter().map(|(name, value)| ((*name).to_owned(), *value)).collect(),
         };
-        let other = QuotaEntity::from_parts([("user", Some("b"))]);
-        let commands = || {
-            vec![
-                alter(&[("producer_byte_rate", Some(5.0))]),
-                AlterQuotas { entity: other.clone(), ..alter(&[("x", None)]) },
-            ]
-        };
+        let commands = || vec![alter(&[("producer_byte_rate", Some(5.0))]), alter(&[("x", None)])];
         let checked = alter_quotas(&image, commands(), true).unwrap();
         assert!(checked.reply[0].is_ok() && checked.reply[1].is_err() && checked.records.is_empty());
         let altered = alter_quotas(&image, commands(), false).unwrap();
@@ -361,15 +351,5 @@ mod tests {
         let removed = alter_quotas(&image, vec![alter(&[("producer_byte_rate", None)])], false).unwrap();
         replay(&mut image, &removed.records);
         assert!(image.security().quotas.is_empty());
-    }
-
-    #[test]
-    fn a_repeated_quota_entity_is_rejected() {
-        let commands = [Some(5.0), None].map(|value| AlterQuotas {
-            entity: QuotaEntity::from_parts([("user", Some("a"))]),
-            changes: vec![("producer_byte_rate".to_owned(), value)],
-        });
-        let reply = alter_quotas(&MetadataImage::new(), commands.into(), false).unwrap().reply;
-        assert!(matches!(reply[..], [Ok(()), Err(CoordError::InvalidRequest(_))]), "{reply:?}");
     }
 }
