@@ -68,8 +68,12 @@ impl<D: Disk> ShardStore<D> {
                     let first = log.state.borrow().segments[0];
                     // Take each step only once, because an append or a swap can invalidate its result.
                     let step = (first.base_offset, first.max_timestamp.is_some());
-                    if last_loaded.replace(step) == Some(step) {
+                    if last_loaded.replace(step) == Some(step) || self.shared.flags.closing.get() {
                         break;
+                    }
+                    // Verification reads the whole segment, so free the space of the earlier ones first.
+                    if first.is_timestamp_unverified {
+                        self.remove_detached(log, std::mem::take(&mut detached), report).await?;
                     }
                     let handle = PartitionLog { inner: Rc::clone(log) };
                     match handle.load_or_verify_timestamp(first.base_offset).await {
@@ -99,6 +103,16 @@ impl<D: Disk> ShardStore<D> {
                 }
             }
         }
+        self.remove_detached(log, detached, report).await
+    }
+
+    /// Deletes or recycles the files of segments that no longer belong to the log.
+    async fn remove_detached(
+        &self,
+        log: &Rc<LogInner<D>>,
+        detached: Vec<SegmentMeta>,
+        report: &mut RetentionReport,
+    ) -> Result<(), StorageError> {
         if detached.is_empty() {
             return Ok(());
         }

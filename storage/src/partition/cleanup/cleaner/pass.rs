@@ -244,7 +244,13 @@ impl<D: Disk> LogInner<D> {
             state.segments[dirty_segments(&input)].to_vec()
         };
         for segment in dirty {
-            if config.min_compaction_lag_ms > 0 && segment.verified_max_timestamp().is_none() {
+            // Verification reads the whole segment, so it waits until the segment appears old enough.
+            if config.min_compaction_lag_ms > 0
+                && segment.verified_max_timestamp().is_none()
+                && !self.shared.flags.closing.get()
+                && self.largest_timestamp(&segment, false).await?
+                    <= now_ms.saturating_sub(config.min_compaction_lag_ms)
+            {
                 let log = PartitionLog { inner: self.shared.log(self.index).ok_or(ReadError::Deleted)? };
                 Box::pin(log.verify_segment(segment.base_offset, async |_| ())).await?;
             }
