@@ -34,6 +34,9 @@ const LOGGER: &str = "storage::partition::damaged_files";
 pub(crate) const SALVAGED_SUFFIX: &str = "salvaged";
 pub(crate) const DAMAGED_SUFFIX: &str = ".damaged";
 pub(crate) const LOST_SUFFIX: &str = ".lost";
+/// A repair that keeps failing quarantines the same file on each attempt. Beyond this many versions, a file
+/// that already has a second name gets no further one.
+const REPEATED_LINKS_MAX: u64 = 256;
 
 /// Whether a file holds batches salvaged from the journal.
 pub(crate) fn is_salvaged(name: &str) -> bool {
@@ -241,7 +244,7 @@ impl<D: Disk> LogInner<D> {
     }
 
     /// Hard-links a segment file under a quarantine name, so that it survives being replaced. Earlier
-    /// quarantined versions are kept; once there are `QUARANTINED_VERSIONS_MAX`, no more are added.
+    /// quarantined versions are kept.
     pub(crate) async fn quarantine_segment(
         &self,
         base_offset: Offset,
@@ -250,6 +253,11 @@ impl<D: Disk> LogInner<D> {
         let (disk, path) = (&self.shared.disk, self.segment_file(base_offset, "log"));
         self.state.borrow_mut().set_has_damaged_files(true);
         for number in 0_u64.. {
+            if number == REPEATED_LINKS_MAX
+                && disk.open(&path, OpenMode::READ).await?.is_hard_linked().await?
+            {
+                break;
+            }
             let suffix =
                 if number == 0 { format!("log{extension}") } else { format!("log.{number}{extension}") };
             match disk.hard_link(&path, &self.segment_file(base_offset, &suffix)).await {
