@@ -75,7 +75,9 @@ pub fn unknown_name(text: &str) -> String {
     let has_separator = name.starts_with(char::is_alphabetic)
         && name.contains('_')
         && text[name.len()..].starts_with([':', ' ', '\t']);
-    let end = (0..name.len()).find(|end| is_secret(&name[..*end])).or_else(|| secret_name_end(&text));
+    let whole = normalized(&text);
+    let end = whole.char_indices().map(|(end, _)| end).find(|end| is_secret(&whole[..*end]));
+    let end = end.or_else(|| secret_name_end(&text));
     hide_from(&text, end.or(has_separator.then_some(name.len())))
 }
 
@@ -105,7 +107,8 @@ pub fn usage_error(text: &str, arguments: &mut dyn Iterator<Item = std::ffi::OsS
         if follows_secret_name && !argument.starts_with("--") {
             redacted = redacted.replace(&format!("'{argument}'"), &format!("'{HIDDEN}'"));
         } else {
-            follows_secret_name = secret_name_end(argument.trim_start_matches("--set=")).is_some();
+            let name = argument.trim_start_matches("--set=").split('=').next().unwrap_or_default();
+            follows_secret_name = is_secret(&normalized(name)) || secret_name_end(name).is_some();
         }
         let option = argument.strip_prefix("--").and_then(|option| option.split_once('='));
         let given = option.map_or(&*argument, |(_, given)| given);
@@ -138,10 +141,17 @@ pub fn is_base64(text: &str) -> bool {
     text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"+/=".contains(&byte))
 }
 
-/// The normalized name that `text` starts with. It is ASCII, so its positions are also those of `text`.
+/// The normalized name that `text` starts with, including any spaces and quotes before it. It is ASCII, so
+/// its positions are also those of `text`.
 fn leading_name(text: &str) -> String {
-    let name = text.split(|char: char| !char.is_ascii_alphanumeric() && !"_.-".contains(char)).next();
-    name.unwrap_or_default().to_ascii_lowercase().replace(['.', '-'], "_")
+    let rest = text
+        .trim_start_matches([' ', '\t', '"', '\''])
+        .trim_start_matches(|char: char| char.is_ascii_alphanumeric() || "_.-".contains(char));
+    normalized(&text[..text.len() - rest.len()])
+}
+
+fn normalized(name: &str) -> String {
+    name.to_ascii_lowercase().replace(['.', '-'], "_")
 }
 
 /// If `text` starts with the name of a secret, possibly misspelled, the position after that name.
@@ -339,6 +349,8 @@ mod tests {
             ("ssl.key.pasword", "hunter2"),
             ("SSL_KEY_PASSWD", ":hünter2=="),
             ("sasl.jass.config", ":hunter2"),
+            (" ssl.key.password", ":hunter2"),
+            ("\"ssl.key.pasword", "\": hunter2"),
             ("--passwrod", ":hunter2"),
         ] {
             let text = format!("{name}{rest}");
