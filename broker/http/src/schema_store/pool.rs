@@ -75,8 +75,8 @@ struct WorkerGroup {
 pub(crate) struct Pool {
     ordinary: Arc<WorkerGroup>,
     large: Arc<WorkerGroup>,
-    /// When a job last crashed an ordinary worker, by the hash of its schema. Further jobs with that schema
-    /// go directly to the large worker, which has it cached.
+    /// When a job last crashed an ordinary worker, by the hash of its schema, operation and tenant. Further
+    /// such jobs go directly to the large worker, which has it cached.
     crashed_at: Mutex<BTreeMap<u64, Instant>>,
     hasher: RandomState,
 }
@@ -133,13 +133,15 @@ impl Pool {
         let bytes = request.iter().map(Vec::len).sum::<usize>() + request[1].len();
         let memory =
             (bytes > account::FREE_BYTES).then(|| account::take(bytes.min(2 * limits::item_bytes_max())));
-        let (schema_hash, inputs) = (self.hasher.hash_one(&request[1]), request.len() - 2);
+        // One client's oversized record must not divert other jobs with that schema to the large worker.
+        let kind = self.hasher.hash_one((&request[1], std::mem::discriminant(operation), account::tenant()));
+        let inputs = request.len() - 2;
         let job = Arc::new(Job { request, _memory: memory.transpose()? });
-        if !self.crashed_at().contains_key(&schema_hash) {
+        if !self.crashed_at().contains_key(&kind) {
             if let Outcome::Finished(outputs) = self.ordinary.run(&job).await? {
                 return Ok(outputs);
             }
-            self.crashed_at().insert(schema_hash, Instant::now());
+            self.crashed_at().insert(kind, Instant::now());
         }
         match self.large.run(&job).await? {
             Outcome::Finished(outputs) => Ok(outputs),

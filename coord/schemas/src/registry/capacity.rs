@@ -65,8 +65,9 @@ impl State {
         }
         let mut user_bytes: usize =
             growing.iter().filter(|(topic, _)| is_user_topic(topic)).map(|(_, bytes)| *bytes as usize).sum();
+        let mut user_topics = BTreeMap::new();
         for (scope, bytes) in self.scopes() {
-            if is_user_topic(topic_of(scope)) {
+            if *user_topics.entry(topic_of(scope)).or_insert_with_key(|topic| is_user_topic(topic)) {
                 user_bytes += bytes;
             }
             if let Some(held) = growing.get_mut(topic_of(scope)) {
