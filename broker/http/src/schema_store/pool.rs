@@ -111,6 +111,24 @@ impl Pool {
         self.crashed_at.lock().expect("a panic ends the process")
     }
 
+    /// One client's oversized record must not divert other jobs with that schema to the large worker.
+    fn crash_key(&self, operation: &Operation, schema: &[u8]) -> u64 {
+        self.hasher.hash_one((schema, std::mem::discriminant(operation), account::tenant()))
+    }
+
+    fn has_crashed(&self, operation: &Operation, schema: &[u8]) -> bool {
+        if self.crashed_at().is_empty() {
+            return false;
+        }
+        let key = self.crash_key(operation, schema);
+        self.crashed_at().contains_key(&key)
+    }
+
+    fn record_crash(&self, operation: &Operation, schema: &[u8]) {
+        let key = self.crash_key(operation, schema);
+        self.crashed_at().insert(key, Instant::now());
+    }
+
     /// Terminates the workers that have not been used recently.
     pub(crate) fn expire(&self) {
         for group in [&self.ordinary, &self.large] {
@@ -133,15 +151,13 @@ impl Pool {
         let bytes = request.iter().map(Vec::len).sum::<usize>() + request[1].len();
         let memory =
             (bytes > account::FREE_BYTES).then(|| account::take(bytes.min(2 * limits::item_bytes_max())));
-        // One client's oversized record must not divert other jobs with that schema to the large worker.
-        let kind = self.hasher.hash_one((&request[1], std::mem::discriminant(operation), account::tenant()));
         let inputs = request.len() - 2;
         let job = Arc::new(Job { request, _memory: memory.transpose()? });
-        if !self.crashed_at().contains_key(&kind) {
+        if !self.has_crashed(operation, &job.request[1]) {
             if let Outcome::Finished(outputs) = self.ordinary.run(&job).await? {
                 return Ok(outputs);
             }
-            self.crashed_at().insert(kind, Instant::now());
+            self.record_crash(operation, &job.request[1]);
         }
         match self.large.run(&job).await? {
             Outcome::Finished(outputs) => Ok(outputs),
@@ -200,5 +216,29 @@ impl WorkerGroup {
             };
             return Ok(Outcome::Finished(vec![Err(SchemaError::new(cause)); inputs]));
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::FutureExt;
+
+    use super::*;
+    use crate::limits::Tenant;
+    use crate::limits::account::Account;
+
+    fn as_user<R>(name: &str, action: impl FnOnce() -> R) -> R {
+        Account::new(Tenant::named(name)).run(async { action() }).now_or_never().expect("it does not wait")
+    }
+
+    #[test]
+    fn a_crash_diverts_only_jobs_of_the_same_tenant_operation_and_schema() {
+        let [pool, _] = Pool::pair(1 << 30);
+        assert!(!as_user("ann", || pool.has_crashed(&Operation::Decode, b"a")));
+        as_user("ann", || pool.record_crash(&Operation::Decode, b"a"));
+        assert!(as_user("ann", || pool.has_crashed(&Operation::Decode, b"a")));
+        assert!(!as_user("bob", || pool.has_crashed(&Operation::Decode, b"a")));
+        assert!(!as_user("ann", || pool.has_crashed(&Operation::Resolve, b"a")));
+        assert!(!as_user("ann", || pool.has_crashed(&Operation::Decode, b"b")));
     }
 }
