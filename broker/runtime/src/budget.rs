@@ -2,15 +2,21 @@
 //!
 //! A request is charged before it is read, and released when its last slice is dropped, on any thread. Data
 //! in the shard's receive buffers is not charged. When the budget is exhausted, the shard stops reading from
-//! sockets and TCP applies backpressure.
+//! sockets and TCP applies backpressure. A [`Reservation`] shrinks the budget in favor of other memory.
 
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
-use futures::future::{Either, select};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use futures::FutureExt;
+use futures::future::{BoxFuture, Either, MaybeDone, maybe_done, select};
+use tokio::sync::{AcquireError, OwnedSemaphorePermit, Semaphore};
+
+/// A reservation changes in steps of this fraction (1/n) of the budget.
+const RESERVATION_STEP_DIVISOR: u64 = 64;
+/// Requests always keep a quarter of the budget.
+const RESERVATION_STEPS_MAX: u64 = RESERVATION_STEP_DIVISOR / 4 * 3;
 
 /// A cheaply cloneable handle to a shard's memory budget.
 #[derive(Debug, Clone)]
@@ -23,6 +29,8 @@ struct Inner {
     /// One permit per byte; waiters are served in order.
     free: Arc<Semaphore>,
     total_bytes: u64,
+    /// The part of `total_bytes` that the [`Reservation`] holds or waits for.
+    reserved_bytes: AtomicU64,
     /// A single permit, which lets one request at a time exceed the budget.
     overdraft: Arc<Semaphore>,
     waits: AtomicU64,
@@ -43,6 +51,42 @@ pub struct Permit {
 pub struct Charge {
     free: Arc<Semaphore>,
     bytes: usize,
+}
+
+/// Withholds up to three quarters of a budget from requests, until it is dropped.
+pub struct Reservation {
+    budget: Budget,
+    /// Steps queue like requests, because a busy budget never has free permits. The semaphore assigns permits
+    /// to a queued step without further polls.
+    steps: Vec<MaybeDone<BoxFuture<'static, Result<OwnedSemaphorePermit, AcquireError>>>>,
+}
+
+impl Reservation {
+    /// Raises or lowers the reservation to `bytes`, rounded up to a step. Never waits: bytes that are in use
+    /// are taken as they are released.
+    pub fn set(&mut self, bytes: usize) {
+        let inner = &self.budget.inner;
+        let step_bytes = u32::try_from(inner.total_bytes / RESERVATION_STEP_DIVISOR).unwrap_or(u32::MAX);
+        let steps = (bytes as u64).div_ceil(u64::from(step_bytes.max(1))).min(RESERVATION_STEPS_MAX);
+        inner.reserved_bytes.store(steps * u64::from(step_bytes), Ordering::Relaxed);
+        self.steps.resize_with(steps as usize, || {
+            let mut step = maybe_done(inner.free.clone().acquire_many_owned(step_bytes).boxed());
+            (&mut step).now_or_never();
+            step
+        });
+    }
+}
+
+impl std::fmt::Debug for Reservation {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Reservation").field("budget", &self.budget).finish_non_exhaustive()
+    }
+}
+
+impl Drop for Reservation {
+    fn drop(&mut self) {
+        self.set(0);
+    }
 }
 
 impl Permit {
@@ -131,7 +175,8 @@ impl Budget {
         let total_bytes = total_bytes.clamp(1, Semaphore::MAX_PERMITS as u64);
         let free = Arc::new(Semaphore::new(total_bytes as usize));
         let overdraft = Arc::new(Semaphore::new(1));
-        Budget { inner: Arc::new(Inner { free, total_bytes, overdraft, waits: AtomicU64::new(0) }) }
+        let (reserved_bytes, waits) = (AtomicU64::new(0), AtomicU64::new(0));
+        Budget { inner: Arc::new(Inner { free, total_bytes, reserved_bytes, overdraft, waits }) }
     }
 
     /// Acquires `bytes` if they are available and there are no waiters.
@@ -146,6 +191,10 @@ impl Budget {
             return permit;
         }
         self.inner.waits.fetch_add(1, Ordering::Relaxed);
+        // A large batch must not wait for the reservation to end. Nor can it get all of the rest, of which
+        // its own fetch request holds a part.
+        let rest = self.total_bytes();
+        let bytes = if rest < self.inner.total_bytes { bytes.min(rest as usize / 2) } else { bytes };
         let permit = self.inner.free.clone().acquire_many_owned(self.clamped(bytes)).await;
         Permit::from(permit.expect("a budget is never closed"))
     }
@@ -179,17 +228,24 @@ impl Budget {
         Charge { free: self.inner.free.clone(), bytes: 0 }
     }
 
+    /// Returns an empty reservation. A budget must have at most one at a time.
+    pub fn reservation(&self) -> Reservation {
+        Reservation { budget: self.clone(), steps: Vec::new() }
+    }
+
     #[inline]
     fn clamped(&self, bytes: usize) -> u32 {
         (bytes as u64).min(self.inner.total_bytes).min(u32::MAX.into()) as u32
     }
 
+    /// The current size of the budget, which excludes the reservation.
+    #[inline]
     pub fn total_bytes(&self) -> u64 {
-        self.inner.total_bytes
+        self.inner.total_bytes - self.inner.reserved_bytes.load(Ordering::Relaxed)
     }
 
     pub fn used_bytes(&self) -> u64 {
-        self.inner.total_bytes - self.inner.free.available_permits() as u64
+        self.total_bytes().saturating_sub(self.inner.free.available_permits() as u64)
     }
 
     /// The number of acquisitions that had to wait.
@@ -208,7 +264,42 @@ impl Drop for Charge {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use futures::FutureExt;
+
+    #[test]
+    fn a_reservation_shrinks_a_busy_budget_as_requests_finish() {
+        let budget = Budget::new(640);
+        let [first, second] = [300, 340].map(|bytes| budget.try_acquire(bytes).expect("free"));
+        let mut reservation = budget.reservation();
+        reservation.set(395);
+        let mut waiting = Box::pin(budget.acquire(100));
+        assert!(waiting.as_mut().now_or_never().is_none());
+        drop(first);
+        assert!(waiting.as_mut().now_or_never().is_none(), "the reservation gets the released bytes");
+        drop(second);
+        let _third = waiting.now_or_never().expect("it fits in the rest");
+        assert_eq!((budget.total_bytes(), budget.used_bytes()), (240, 100));
+        reservation.set(200);
+        assert_eq!((budget.total_bytes(), budget.used_bytes()), (440, 100));
+        drop(reservation);
+        assert_eq!((budget.total_bytes(), budget.used_bytes()), (640, 100));
+    }
+
+    #[test]
+    fn requests_of_any_size_proceed_under_the_largest_reservation() {
+        let budget = Budget::new(640);
+        let held = budget.try_acquire(640).expect("free");
+        let mut earlier = Box::pin(budget.acquire(600));
+        assert!(earlier.as_mut().now_or_never().is_none());
+        let mut reservation = budget.reservation();
+        reservation.set(usize::MAX);
+        assert!(budget.acquire_more(600).now_or_never().expect("the overdraft is available").is_overdrawn());
+        drop(held);
+        drop(earlier.now_or_never().expect("it is ahead of the reservation"));
+        assert_eq!((budget.total_bytes(), budget.used_bytes()), (160, 0));
+        let _request = budget.try_acquire(1).expect("free");
+        let _batch = budget.acquire(600).now_or_never().expect("the amount is capped");
+        assert!(budget.acquire(600).now_or_never().is_none(), "one oversized batch at a time");
+    }
 
     #[test]
     fn a_permit_dropped_on_another_thread_unblocks_the_next_waiter() {

@@ -137,5 +137,7 @@ fn the_cache_shrinks_by_external_memory_down_to_a_quarter() {
     };
     assert!(cached_with(0) > CACHE_BYTES / 2);
     assert!((CACHE_BYTES / 4..=CACHE_BYTES / 2).contains(&cached_with(CACHE_BYTES / 2)));
+    assert_eq!(run.store.excess_state_bytes(), 0);
     assert!((1..=CACHE_BYTES / 4).contains(&cached_with(10 * CACHE_BYTES)));
+    assert_eq!(run.store.excess_state_bytes(), 9 * CACHE_BYTES + CACHE_BYTES / 4);
 }

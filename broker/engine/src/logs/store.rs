@@ -97,6 +97,7 @@ pub async fn maintain<H: LogsHost>(shard: Rc<H>) {
     let producer_check_interval_ms =
         i64::try_from(shard.config().producer_id_expiration_check_interval_ms).unwrap_or(i64::MAX);
     let (mut was_full, mut reported_batches) = (false, 0);
+    let mut reservation = shard.budget().reservation();
     while !shard.is_closing() {
         runtime::sleep(TICK).await;
         let (now_ms, validated_ms) = (monotonic_ms(), shard.info().clock.tick());
@@ -112,6 +113,7 @@ pub async fn maintain<H: LogsHost>(shard: Rc<H>) {
             .fetch_add(batches - std::mem::replace(&mut reported_batches, batches), Relaxed);
         shard.store().check_producers(producer_check_interval_ms);
         shard.store().set_external_bytes(shard.memory_bytes_outside_store());
+        reservation.set(shard.store().excess_state_bytes());
         let is_full = matches!(shard.store().writable(), Err(StorageError::LowSpace { .. }));
         if std::mem::replace(&mut was_full, is_full) != is_full {
             shard.report_disk_full(is_full).await;
