@@ -32,7 +32,7 @@ pub const BUILD: &str = if IS_DEVELOPMENT_BUILD { "development" } else { "releas
 
 const PROMETHEUS_TEXT: &str = "text/plain; version=0.0.4; charset=utf-8";
 
-/// A larger snapshot of client metrics is streamed.
+/// A snapshot of client metrics that takes at least this much memory is streamed.
 const STREAM_BYTES_MIN: usize = 16 << 10;
 
 const INDEX: &str = "/metrics\n/metrics/clients\n/health/live\n/health/ready\n/v1/node\n/v1/shards\n";

@@ -90,7 +90,7 @@ impl<S: Stream> Connection<S> {
         }
     }
 
-    /// The broker's `host:port`.
+    /// The broker's `host:port`, or the peer's name if the transport did the routing.
     pub fn address(&self) -> &str {
         &self.address
     }

@@ -168,7 +168,7 @@ pub fn nearest<'a>(name: &str, known: impl IntoIterator<Item = &'a str>) -> Opti
     (distance <= 1 + name.len() / 4).then(|| best.to_owned())
 }
 
-/// Formats an error code with the broker's message, or with Kafka's default message.
+/// Formats an error code with the broker's message, or with the code's default description.
 pub fn code_text(code: ErrorCode, message: Option<&str>) -> String {
     let message = message.filter(|message| !message.is_empty()).unwrap_or(code.message());
     format!("{} ({})", message.trim_end_matches('.'), code.name())

@@ -112,7 +112,8 @@ pub fn from_base64(text: &str) -> Option<Vec<u8>> {
     BASE64.decode(text).ok()
 }
 
-/// The keys that a server stores for a password. They neither suffice to log in nor reveal the password.
+/// The keys that a server stores for a password. They alone do not suffice to log in, but allow offline
+/// guessing of the password.
 #[derive(Clone, PartialEq, Eq)]
 pub struct ServerKeys {
     /// Verifies the client's proof.

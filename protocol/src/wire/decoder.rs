@@ -8,10 +8,10 @@ use uuid::Uuid;
 /// Decoding a frame of `N` bytes allocates at most `MEMORY_FACTOR * N` bytes in total, whatever lengths the
 /// frame declares.
 ///
-/// Strings, bytes and records are borrowed, so only arrays and unknown tagged fields allocate. An array of
-/// `n` elements is allocated once, with its exact size, and only if two conditions hold: the rest of the
-/// frame has at least `n` times an element's minimum wire size, and the array fits in the decoder's remaining
-/// budget, which starts at `MEMORY_FACTOR * N`.
+/// This excludes the copies of strings with invalid UTF-8. Other strings, bytes and records are borrowed, so
+/// only arrays and unknown tagged fields allocate. An array of `n` elements is allocated once, with its exact
+/// size, and only if two conditions hold: the rest of the frame has at least `n` times an element's minimum
+/// wire size, and the array fits in the decoder's remaining budget, which starts at `MEMORY_FACTOR * N`.
 ///
 /// A legitimate message cannot exhaust the budget, because no type takes more memory than `MEMORY_FACTOR`
 /// times its minimum wire size. The generated code asserts this at compile time, assuming one element in
@@ -211,7 +211,7 @@ impl<'a> Decoder<'a> {
         Ok(Some(Records::Borrowed(self.take(len)?)))
     }
 
-    /// The byte before a nullable struct: whether the struct follows.
+    /// Reads the marker byte of a nullable struct, and returns whether the struct is non-null.
     #[inline]
     pub fn struct_present(&mut self) -> Result<bool, DecodeError> {
         Ok(self.int8()? >= 0)

@@ -150,7 +150,7 @@ pub enum Op<'a> {
 /// The body of a request in an established session.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Request<'a> {
-    /// A single [`Op`] that writes.
+    /// A single [`Op`]: a write or a version check.
     Op(Op<'a>),
     /// Several operations that are applied atomically.
     Multi(Vec<Op<'a>>),

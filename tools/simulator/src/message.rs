@@ -287,8 +287,8 @@ pub(crate) enum Response {
     OutOfRange(Offset),
     /// The requested offset and its leader epoch, which may be unknown.
     OffsetListed(Result<(Offset, LeaderEpoch), ErrorCode>),
-    /// The largest epoch up to the requested one and its end offset, or `None` if the requested epoch has not
-    /// started.
+    /// The largest epoch up to the requested one and its end offset, or `None` if the leader does not know
+    /// the requested epoch.
     EpochEndOffset(Result<Option<(LeaderEpoch, Offset)>, ErrorCode>),
     OffsetCommitted(ErrorCode),
     /// The member epoch, the new assignment if any, and the coordinator's leader epoch.

@@ -44,7 +44,7 @@ pub(crate) struct Oracle {
     pub tiering: Option<super::tiering::TieringProfile>,
     /// The manifests that the catalogs have committed.
     pub manifests: super::tiering::Manifests,
-    /// Set once an injected fault has destroyed committed records of internal topics. Only the bucket's
+    /// Set before the faults that may destroy committed records of internal topics. Only the bucket's
     /// invariants are checked afterwards.
     pub checks_only_bucket: bool,
     /// The idempotent producers that have stopped and have no unacknowledged batches.

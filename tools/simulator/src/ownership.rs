@@ -60,7 +60,8 @@ impl GroupModel {
         commits.acknowledged = Some(offset);
     }
 
-    /// Checks that a fetched offset is the last acknowledged one, or one with an unknown outcome.
+    /// Checks that a fetched offset is the last acknowledged one (-1 if there is none), or one with an
+    /// unknown outcome.
     pub(crate) fn check_fetched_offset(&mut self, id: TopicIdPartition, found: i64) -> Result<(), String> {
         let commits = self.offsets.entry(id).or_default();
         if commits.indeterminate.remove(&found) {

@@ -89,7 +89,7 @@ impl Settings {
     }
 }
 
-/// The maximum number of brokers that are also controllers.
+/// The number of brokers that are also controllers.
 pub(crate) const CONTROLLERS: i32 = 3;
 /// How often a broker checks its wall clock and whether log maintenance is due. Like every value whose name
 /// ends in `_us`, it is in microseconds of virtual time.

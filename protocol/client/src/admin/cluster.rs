@@ -149,7 +149,8 @@ impl<T: Transport> Client<T> {
         self.broker_status(broker, protocol::client::TIERING_FAILURE_CONFIG).await
     }
 
-    /// The number of stray partition directories that a broker has quarantined; `None` if there are none.
+    /// The number of stray partition directories that a broker has quarantined; `None` if there are none, or
+    /// the broker is unreachable or another implementation.
     pub async fn stray_partitions(&self, broker: i32) -> Result<Option<usize>, ClientError> {
         let count = self.broker_status(broker, protocol::client::STRAY_PARTITIONS_CONFIG).await?;
         Ok(count.and_then(|count| count.parse().ok()))

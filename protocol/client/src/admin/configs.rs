@@ -1,4 +1,4 @@
-//! Configs of topics, brokers and groups.
+//! Configs of topics, brokers, groups and client metrics subscriptions.
 
 use std::collections::BTreeMap;
 

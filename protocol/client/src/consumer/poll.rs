@@ -22,8 +22,8 @@ impl Consumer {
     ///
     /// # Errors
     /// A retriable error once polls have failed for the client's retry timeout. [`ClientError::NoLeader`]
-    /// once partitions have been offline that long and all others are at their end, unless the consumer
-    /// follows. Any other error immediately.
+    /// once partitions have been offline that long and all others are at their end, unless `follow` is set.
+    /// Any other error immediately.
     pub async fn poll<E>(
         &mut self,
         client: &Client<impl Transport>,

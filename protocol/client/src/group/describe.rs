@@ -30,7 +30,7 @@ const FIRST_VERSION_WITH_TYPES: i16 = 5;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct GroupListing {
     pub id: String,
-    /// `consumer`, `connect`, or empty.
+    /// The protocol type, such as `consumer` or `connect`. May be empty.
     pub protocol_type: String,
     /// The state, such as `Stable` or `Empty`.
     pub state: String,
@@ -48,9 +48,9 @@ pub struct GroupDescription {
     pub kind: &'static str,
     /// The state, such as `Stable` or `Empty`.
     pub state: String,
-    /// The selected protocol of a classic group, or the server-side assignor of a consumer group.
+    /// The selected protocol of a classic group, or the server-side assignor of any other group.
     pub assignor: String,
-    /// The group epoch and assignment epoch of a consumer group.
+    /// The group epoch and assignment epoch; `None` for a classic group.
     pub epochs: Option<(i32, i32)>,
     /// The coordinator's broker id.
     pub coordinator: i32,
@@ -90,13 +90,13 @@ pub struct GroupMember {
     pub client_id: String,
     /// The client's host as the broker reports it, which may start with a slash.
     pub client_host: String,
-    /// The member epoch, in a consumer group.
+    /// The member epoch; `None` in a classic group.
     pub epoch: Option<i32>,
     /// Subscribed topics, followed by the subscription pattern as `/regex/`.
     pub subscription: Vec<String>,
     /// The current assignment: sorted partition indexes by topic.
     pub assignment: BTreeMap<String, Vec<i32>>,
-    /// The target assignment, in a consumer group.
+    /// The target assignment, in a consumer or streams group.
     pub target: Option<BTreeMap<String, Vec<i32>>>,
     /// The input partitions of its standby tasks, in a streams group.
     pub standby: BTreeMap<String, Vec<i32>>,
@@ -262,7 +262,7 @@ pub(super) async fn is_listed(
     Ok(listed.error_code != 0 || listed.groups.iter().any(|listed| listed.group_id == group))
 }
 
-/// `None` if the group is classic or does not exist, or if the broker does not support KIP-848.
+/// `None` if the group has another type or does not exist, or if the broker does not support KIP-848.
 async fn describe_consumer_group(
     connection: &mut Connection<impl Stream>,
     group: &str,

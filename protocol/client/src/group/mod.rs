@@ -1,4 +1,5 @@
-//! Consumer groups.
+//! Descriptions and offset resets for groups of all types; membership and committed offsets of consumer
+//! groups.
 
 mod classic;
 mod describe;

@@ -78,8 +78,8 @@ impl<S: Stream> ShareConsumer<S> {
     /// [`ShareConsumer::acknowledge`].
     ///
     /// # Errors
-    /// A retriable error once no record has arrived for the client's retry timeout; polling may continue. Any
-    /// other error immediately.
+    /// A retriable error once rounds have failed without any records for the client's retry timeout; polling
+    /// may continue. Any other error immediately.
     pub async fn poll<E>(
         &mut self,
         client: &Client<impl Transport<Stream = S>>,

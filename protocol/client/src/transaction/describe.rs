@@ -132,7 +132,7 @@ impl<T: Transport> Client<T> {
         if id.is_empty() {
             return Err(ClientError::EmptyTransactionalId);
         }
-        // InitProducerId would create an unknown id.
+        // Check that the id exists, because InitProducerId would create it.
         self.describe_transaction(id).await?;
         let request = InitProducerIdRequest {
             transactional_id: Some(id.into()),

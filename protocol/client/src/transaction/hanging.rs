@@ -9,7 +9,8 @@ use protocol::messages::describe_producers::TopicRequest;
 use crate::fan_out::{BrokerResult, PartitionsByTopic, fan_out};
 use crate::{Client, ClientError, Partial, PartitionsByBroker, TopicPartition, Transport, check};
 
-/// Kafka's default `transaction.max.timeout.ms`: no coordinator keeps a transaction open for longer.
+/// Kafka's default `transaction.max.timeout.ms`: unless that is raised, no coordinator keeps a transaction
+/// open for longer.
 pub const DEFAULT_HANGING_IDLE_SECONDS: u32 = 15 * 60;
 /// Bounds the work that one DescribeProducers request causes on a broker.
 const MAX_PARTITIONS_PER_REQUEST: usize = 100;

@@ -53,7 +53,8 @@ pub enum BatchError {
     /// A producer's batch must start at offset 0.
     #[error("The base offset of a produced record batch should be 0, but it is {0}")]
     BaseOffset(i64),
-    /// The record count and the offset range are inconsistent, or one of them is not positive.
+    /// The record count and the offset range are inconsistent, or a batch that is not replicated has no
+    /// records.
     #[error("The record count {record_count} is inconsistent with the last offset delta {last_offset_delta}")]
     RecordCount { record_count: i32, last_offset_delta: i32 },
     /// Clients may not write control records.
@@ -124,7 +125,8 @@ pub enum RecordFault {
     /// More headers than the record's bytes could hold, or a negative count.
     #[error("invalid header count")]
     HeaderCount,
-    /// The offset deltas are not consecutive from 0.
+    /// The offset deltas are not consecutive from 0 or, in a replicated batch, not ascending within its
+    /// range.
     #[error("offset delta does not match the record's position in the batch")]
     OffsetDelta,
     /// A compressed v0 or v1 message is not the only one in its set, or contains anything but uncompressed

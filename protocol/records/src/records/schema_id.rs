@@ -96,7 +96,8 @@ impl fmt::Display for SchemaId {
 /// Receives the schema ids found while scanning records.
 pub(super) trait IdSink {
     fn wants(&self, part: Part) -> bool;
-    /// Consumes `length` bytes that should start with an id. Returns false if the sink already has that id.
+    /// Consumes `length` bytes that should start with an id. Returns false if no `commit` is needed, as when
+    /// the part's last numeric id repeats.
     fn read(&mut self, input: &mut impl Input, part: Part, length: usize) -> Result<bool, ReadError>;
     /// Adds the id of the last `read` that returned true. A header overrides a prefix, so this waits for the
     /// end of the record.

@@ -93,10 +93,11 @@ pub struct ValidatedBatch {
     pub last_offset_delta: i32,
     /// The base of the records' timestamp deltas, in ms.
     pub base_timestamp: i64,
-    /// The largest record timestamp in ms. With [`Depth::Header`], the value in the header.
+    /// The largest record timestamp in ms. With [`Depth::Header`] or `Origin::Replication`, the value in the
+    /// header.
     pub max_timestamp: i64,
-    /// Offset delta of the first record with `max_timestamp` (with [`Depth::Header`]: of the last record); -1
-    /// if no record has a timestamp.
+    /// Offset delta of the first record with `max_timestamp`, or -1 if no record has a timestamp. With
+    /// [`Depth::Header`] or `Origin::Replication`, the last offset delta.
     pub max_timestamp_offset_delta: i32,
     /// The timestamp type in the header.
     pub timestamp_type: TimestampType,
@@ -128,8 +129,8 @@ impl ValidatedBatch {
         self.producer_id > NO_PRODUCER_ID
     }
 
-    /// Calls `assign` on a copy of the validated batch. Like Kafka, also corrects a max timestamp that does
-    /// not match the records, because time indexes and retention rely on it.
+    /// Calls `assign` on `batch`, the caller's copy of the validated bytes. Like Kafka, also corrects a max
+    /// timestamp that does not match the records, because time indexes and retention rely on it.
     ///
     /// # Panics
     /// If `batch` is not of the validated size.

@@ -50,8 +50,8 @@ pub(super) fn walk_record(
     Ok(RecordSummary { size: length as u32, timestamp_delta, offset_delta, has_key })
 }
 
-/// Scans a record's headers. `is_new` indicates for each part whether its schema id is new to the sink; the
-/// updated flags are returned.
+/// Scans a record's headers. `is_new` indicates for each part whether its schema id may be new to the sink;
+/// the updated flags are returned.
 #[inline(always)]
 fn walk_headers(
     input: &mut impl Input,
@@ -90,7 +90,7 @@ fn walk_headers(
 }
 
 /// Skips a nullable, length-prefixed field, which may hold the schema id of `part`. Returns whether the field
-/// is non-null, and whether that id is new to the sink.
+/// is non-null, and whether that id may be new to the sink.
 #[inline(always)]
 fn skip_nullable(
     input: &mut impl Input,

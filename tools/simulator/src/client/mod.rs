@@ -171,7 +171,7 @@ pub(crate) enum Client {
     Classic(ClassicMember),
     /// Runs the tasks of a streams group.
     Streams(StreamThread),
-    /// Copies records exactly once.
+    /// An exactly-once consume-transform-produce client.
     Transactor(Transactor),
     /// Reads with `read_committed` from random offsets.
     ReadCommitted(ReadCommittedConsumer),

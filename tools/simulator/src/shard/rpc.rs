@@ -1,5 +1,5 @@
-//! Requests between brokers, such as those for transactions. If a connection breaks, its responses are lost,
-//! but its requests may still arrive.
+//! Requests between brokers, such as those for transactions. If a connection breaks, its pending calls fail,
+//! but their requests may still arrive.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;

@@ -25,7 +25,7 @@ pub(crate) struct Objects {
     delayed_writes: Vec<(u64, String, Bytes)>,
     /// Disables random failures.
     pub is_reliable: bool,
-    /// All requests fail until this time.
+    /// All requests of brokers fail until this time.
     pub outage_until_us: u64,
     /// The names of restore points that have yet to be checked.
     pub(super) unchecked: Vec<String>,

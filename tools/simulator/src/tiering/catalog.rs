@@ -18,7 +18,7 @@ use crate::shard::StoredBatch;
 pub(crate) struct Manifests(BTreeMap<u64, Vec<Manifest>>);
 
 impl Manifests {
-    /// The earlier versions of a manifest that have fewer records.
+    /// The earlier versions of a manifest that have a lower end offset.
     pub(super) fn ending_before(&self, manifest: &Manifest) -> Vec<Manifest> {
         self.0
             .get(&manifest.generation)

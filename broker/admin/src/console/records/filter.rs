@@ -1,4 +1,4 @@
-//! Record search criteria. ASCII letters match case-insensitively, and all other bytes exactly.
+//! Record search criteria. Key and text searches ignore ASCII case; field conditions are case-sensitive.
 
 use protocol::records::Record;
 use schemas::json::Json;

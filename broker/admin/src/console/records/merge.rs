@@ -214,7 +214,8 @@ impl Search<'_> {
         result
     }
 
-    /// Emits records while the next one can be determined. Returns whether another fetch is needed.
+    /// Emits records until the page is full or the next one cannot be determined. Returns whether another
+    /// fetch is needed.
     fn emit(&self, cursors: &mut [Cursor], result: &mut SearchResult, allow_unordered: bool) -> bool {
         while result.records.len() < self.limit && result.bytes < PAGE_BYTES {
             if !allow_unordered && cursors.iter().any(Cursor::needs_fetch) {
