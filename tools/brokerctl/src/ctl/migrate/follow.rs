@@ -108,13 +108,9 @@ fn show_plan(
 ) -> Result<(), CtlError> {
     let sizes = migration.sizes(&planned.iter().collect::<Vec<_>>());
     let mut rows = Vec::new();
-    for topic in planned {
+    for (topic, replicas) in planned.iter().zip(migration.replication_factors(planned, &args.prepare)) {
         let bytes: u64 =
             topic.source_topic.topic_partitions().filter_map(|partition| sizes.get(&partition)).sum();
-        let replicas = args
-            .prepare
-            .replication_factor
-            .unwrap_or_else(|| migration.replication_factor_for(&topic.source_topic));
         let configs = match is_copied(topic, &args.prepare) {
             true => plan::configs_to_copy(&mut migration.source, &mut migration.target, topic, replicas)?,
             false => Vec::new(),

@@ -17,7 +17,9 @@ use super::selection::SelectionArgs;
 use super::tracker::{PartitionProgress, ProgressTracker, StopReason};
 use super::verification::Verification;
 use super::{PrepareArgs, fail_on_problems};
-use crate::client::{Client, ClientError, OffsetSpec, PartitionsByBroker, Topic, TopicPartition};
+use crate::client::{
+    Client, ClientError, OffsetSpec, PartitionsByBroker, Reassignment, Topic, TopicPartition,
+};
 use crate::ctl::{CtlError, GlobalArgs};
 
 pub(crate) struct Migration<'a> {
@@ -80,11 +82,22 @@ impl<'a> Migration<'a> {
         plan::plan(&mut self.source, &mut self.target, self.selection, &self.source_cluster_id)
     }
 
-    /// The default replication factor of a copy: that of the source topic, limited to the number of target
-    /// brokers.
-    pub(crate) fn replication_factor_for(&self, topic: &Topic) -> i16 {
-        let replicas = topic.partitions.iter().map(|partition| partition.replicas.len()).max().unwrap_or(1);
-        i16::try_from(replicas.min(self.target_broker_count).max(1)).unwrap_or(i16::MAX)
+    /// The replication factor of each copy. The default is that of the source topic, limited to the number of
+    /// target brokers.
+    pub(crate) fn replication_factors(&mut self, planned: &[PlannedTopic], args: &PrepareArgs) -> Vec<i16> {
+        if let Some(factor) = args.replication_factor {
+            return vec![factor; planned.len()];
+        }
+        // A source that cannot list reassignments can still be copied, at worst with extra replicas.
+        let reassignments = match planned.iter().any(|topic| matches!(topic.state, TopicState::Missing)) {
+            true => self.source.reassignments().unwrap_or_default(),
+            false => Vec::new(),
+        };
+        let factor = |topic: &PlannedTopic| {
+            let replicas = replication_factor(&topic.source_topic, &reassignments);
+            i16::try_from(replicas.min(self.target_broker_count).max(1)).unwrap_or(i16::MAX)
+        };
+        planned.iter().map(factor).collect()
     }
 
     /// Creates missing copies, updates the configs and partition counts of existing ones, and starts tracking
@@ -97,10 +110,8 @@ impl<'a> Migration<'a> {
         plan::require_no_problem(planned)?;
         let mut notes = Vec::new();
         let mut copied = Vec::new();
-        for topic in planned {
+        for (topic, replicas) in planned.iter().zip(self.replication_factors(planned, args)) {
             let name = &topic.source_topic.name;
-            let replicas =
-                args.replication_factor.unwrap_or_else(|| self.replication_factor_for(&topic.source_topic));
             match &topic.state {
                 TopicState::Missing => {
                     notes.extend(plan::configure(&mut self.source, &mut self.target, topic, replicas)?);
@@ -264,5 +275,47 @@ impl<'a> Migration<'a> {
         let failures: BTreeSet<String> = self.tracker.partitions().iter().filter_map(failure).collect();
         let failures = Vec::from_iter(failures);
         fail_on_problems(&failures, failures.len() as u64)
+    }
+}
+
+/// The largest replica count of a topic's partitions, without the replicas that are being added.
+/// `reassignments` is sorted by partition.
+fn replication_factor(topic: &Topic, reassignments: &[Reassignment]) -> usize {
+    let counts = topic.topic_partitions().zip(&topic.partitions).map(|(id, partition)| {
+        let found = reassignments.binary_search_by(|reassignment| reassignment.partition.cmp(&id));
+        let is_adding = |broker: &i32| found.is_ok_and(|index| reassignments[index].adding.contains(broker));
+        partition.replicas.iter().filter(|broker| !is_adding(broker)).count()
+    });
+    counts.max().unwrap_or(1)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::client::Partition;
+
+    #[test]
+    fn the_replication_factor_excludes_replicas_that_are_being_added() {
+        let partition = Partition {
+            index: 0,
+            leader: 1,
+            leader_epoch: 0,
+            replicas: vec![1, 2, 3],
+            in_sync_replicas: vec![1],
+        };
+        let topic = Topic {
+            name: "t".to_owned(),
+            id: uuid::Uuid::nil(),
+            is_internal: false,
+            partitions: vec![partition],
+        };
+        let moving = |name: &str| Reassignment {
+            partition: TopicPartition::new(name, 0),
+            replicas: vec![1, 2, 3],
+            adding: vec![3],
+            removing: vec![2],
+        };
+        assert_eq!(replication_factor(&topic, &[moving("other")]), 3);
+        assert_eq!(replication_factor(&topic, &[moving("other"), moving("t")]), 2);
     }
 }
