@@ -63,9 +63,11 @@ fn a_cluster_has_at_most_100_000_partitions_per_broker_besides_internal_topics()
     assert_eq!(rejections(image, context, &[("a", 6), ("b", 5), ("c", 4)]), [false, true, false]);
     assert_eq!(image.partition_count(), 100_000);
 
-    let more = CreatePartitions { topic: "a".to_owned(), count: 7, assignments: None };
-    let grown = create_partitions(image, &[more], false, context);
-    assert!(grown.records.is_empty() && matches!(grown.reply[0].1, Err(CoordError::PolicyViolation(_))));
+    for validate_only in [true, false] {
+        let more = CreatePartitions { topic: "a".to_owned(), count: 7, assignments: None };
+        let grown = create_partitions(image, &[more], validate_only, context);
+        assert!(grown.records.is_empty() && matches!(grown.reply[0].1, Err(CoordError::PolicyViolation(_))));
+    }
     assert_eq!(rejections(image, context, &[(GROUP_METADATA_TOPIC, 50)]), [false]);
     add_broker(image, 2);
     assert_eq!(rejections(image, context, &[("b", 5)]), [false]);

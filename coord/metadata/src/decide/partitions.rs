@@ -9,7 +9,7 @@ use coord_base::types::{BrokerId, PartitionId};
 
 use super::topics::decide_each;
 use super::{DecideContext, Decision};
-use crate::image::MetadataImage;
+use crate::image::{MetadataImage, TopicImage};
 use crate::partition::PartitionImage;
 use crate::placement;
 use crate::record::MetadataRecord;
@@ -49,26 +49,27 @@ pub fn create_partitions(
         commands,
         |command| &command.topic,
         |command| {
-            let mut record = add_partitions(image, command, validate_only, context)?;
-            if let Some(MetadataRecord::Partitions { topic_id, partitions, .. }) = &mut record {
-                reserve_partitions(image, &mut added, partitions.len())?;
-                slots.assign(image.topic_by_id(*topic_id).map(AsRef::as_ref), partitions);
+            let topic = image.topic(&command.topic).ok_or(CoordError::UnknownTopicOrPartition)?;
+            let mut partitions = plan_partitions(image, topic, command, context)?;
+            reserve_partitions(image, &mut added, partitions.len())?;
+            if !validate_only {
+                slots.assign(Some(topic.as_ref()), &mut partitions);
+                let first_partition = PartitionId(topic.partitions.len() as i32);
+                records.push(MetadataRecord::Partitions { topic_id: topic.id, first_partition, partitions });
             }
-            records.extend(record);
             Ok(())
         },
     );
     Decision { records, reply }
 }
 
-/// Adds partitions to one topic (KIP-195).
-fn add_partitions(
+/// Validates a command, and returns the topic's new partitions (KIP-195).
+fn plan_partitions(
     image: &MetadataImage,
+    topic: &TopicImage,
     command: &CreatePartitions,
-    validate_only: bool,
     context: &mut DecideContext<'_>,
-) -> Result<Option<MetadataRecord>, CoordError> {
-    let topic = image.topic(&command.topic).ok_or(CoordError::UnknownTopicOrPartition)?;
+) -> Result<Vec<Arc<PartitionImage>>, CoordError> {
     super::reserved_topics::check_new_partitions(&topic.name)?;
     super::restore::check_not_restoring(image)?;
     if &*topic.name == coord_base::names::REMOTE_LOGS_TOPIC {
@@ -113,12 +114,7 @@ fn add_partitions(
         }
         None => placement::place(image, additional, factor as i16, context.random)?,
     };
-    let partitions = with_eligible_leaders(new_partitions(image, replica_lists, current)?, &topic.configs);
-    if validate_only {
-        return Ok(None);
-    }
-    let first_partition = PartitionId(current);
-    Ok(Some(MetadataRecord::Partitions { topic_id: topic.id, first_partition, partitions }))
+    Ok(with_eligible_leaders(new_partitions(image, replica_lists, current)?, &topic.configs))
 }
 
 /// Adds `count` to the partitions that a request has `added` so far, unless that exceeds the cluster's limit.
