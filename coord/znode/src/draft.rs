@@ -6,12 +6,15 @@ use std::rc::Rc;
 
 use protocol::zookeeper::Stat;
 
-use super::access::entry_bytes;
+use super::access::list_bytes;
 use super::node::{ChildStats, NodeState};
 use super::path;
 use super::quota::StagedUsage;
 use super::record::ZnodeRecord;
 use super::tree::Tree;
+
+/// The approximate memory of a node, excluding its path, data and ACL.
+const NODE_OVERHEAD_BYTES: usize = 80;
 
 /// The changes of one transaction.
 #[derive(Debug)]
@@ -27,6 +30,8 @@ pub struct Draft<'t> {
     pub records: Vec<ZnodeRecord>,
     /// The total size of the ACLs in `records`.
     pub acl_bytes: usize,
+    /// An estimate of the memory that the changes add. Negative if they free memory.
+    pub added_bytes: isize,
     /// What the changes count against quotas.
     pub usage: StagedUsage,
 }
@@ -41,6 +46,7 @@ impl<'t> Draft<'t> {
             child_stats: BTreeMap::new(),
             records: Vec::new(),
             acl_bytes: 0,
+            added_bytes: 0,
             usage: StagedUsage::default(),
         }
     }
@@ -105,8 +111,13 @@ impl<'t> Draft<'t> {
     }
 
     fn change(&mut self, path: Rc<str>, state: Option<NodeState>) {
-        let entries = state.iter().flat_map(|state| state.acl.iter());
-        self.acl_bytes += entries.map(|entry| entry_bytes(&entry.id)).sum::<usize>();
+        let bytes = |node: NodeState<&[u8]>| {
+            NODE_OVERHEAD_BYTES + path.len() + node.data_bytes() + list_bytes(&node.acl)
+        };
+        let old_bytes = self.node(&path).map_or(0, bytes);
+        let new_bytes = state.as_ref().map(NodeState::borrowed).map_or(0, bytes);
+        self.added_bytes += new_bytes.cast_signed() - old_bytes.cast_signed();
+        self.acl_bytes += state.as_ref().map_or(0, |state| list_bytes(&state.acl));
         self.nodes.insert(Rc::clone(&path), state.clone());
         self.records.push(ZnodeRecord::Node(path, state));
     }

@@ -274,7 +274,7 @@ impl ZnodeCoordinator {
             session,
             view: &self.view,
             quotas: &self.quotas,
-            is_full: self.node_bytes() > self.settings.memory_bytes,
+            free_bytes: self.settings.memory_bytes.checked_sub(self.node_bytes()),
             planted: self.settings.planted,
         };
         let reply = write(&mut draft, context);

@@ -95,7 +95,7 @@ pub(super) fn restore(
             }
         }
     }
-    if context.is_full {
+    if context.is_full(draft) {
         return Err(ErrorCode::QUOTA_EXCEEDED);
     }
     let (existing_bytes, created) =

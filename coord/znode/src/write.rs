@@ -30,12 +30,19 @@ pub struct Context<'a> {
     /// The virtual nodes, which are derived from the cluster metadata.
     pub view: &'a View,
     pub quotas: &'a Quotas,
-    /// Whether the tree exceeds its memory limit.
-    pub is_full: bool,
+    /// The memory that remains before the transaction. `None` if the tree exceeds its limit.
+    pub free_bytes: Option<usize>,
     /// The nodes that the client has just restored.
     pub(super) restored: &'a RestoredNodes,
     /// The planted bug, if any, for verifying that tests detect it.
     pub planted: Planted,
+}
+
+impl Context<'_> {
+    /// Whether the tree exceeds its memory limit, or would with the changes staged so far.
+    pub(super) fn is_full(&self, draft: &Draft<'_>) -> bool {
+        self.free_bytes.is_none_or(|free_bytes| draft.added_bytes.max(0).cast_unsigned() > free_bytes)
+    }
 }
 
 /// Applies one operation to the draft.
@@ -169,7 +176,7 @@ fn create(
     if is_below_ephemeral {
         return Err(ErrorCode::NO_CHILDREN_FOR_EPHEMERALS);
     }
-    if context.is_full {
+    if context.is_full(draft) {
         return Err(ErrorCode::QUOTA_EXCEEDED);
     }
     context.quotas.charge(&mut draft.usage, &path, 1, data.map_or(0, <[u8]>::len) as i64)?;
@@ -217,7 +224,7 @@ fn set_data(
     let node = find(draft, path)?;
     check_permission(context, &node, permission::WRITE)?;
     let added_bytes = data.map_or(0, <[u8]>::len) as i64 - node.data_bytes() as i64;
-    if added_bytes > 0 && context.is_full {
+    if added_bytes > 0 && context.is_full(draft) {
         return Err(ErrorCode::QUOTA_EXCEEDED);
     }
     let node = node.with_data(data.map(Rc::from));
@@ -250,7 +257,7 @@ pub fn set_acl(
     store_shared(draft, context, path)?;
     let node = find(draft, path)?;
     check_permission(context, &node, permission::ADMIN)?;
-    if context.is_full && list_bytes(&acl) > list_bytes(&node.acl) {
+    if context.is_full(draft) && list_bytes(&acl) > list_bytes(&node.acl) {
         return Err(ErrorCode::QUOTA_EXCEEDED);
     }
     let state = NodeState {

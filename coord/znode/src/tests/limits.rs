@@ -34,6 +34,19 @@ fn identities_of_all_connections_are_bounded_and_short_ones_always_fit() {
 }
 
 #[test]
+fn the_earlier_operations_of_a_multi_count_as_memory() {
+    let mut server = with_memory(100_000);
+    let (client, data) = (server.connect(), vec![0; 60_000]);
+    server.create(&client, "/p", 0).unwrap();
+    let mut ops = Vec::from(["/p/a", "/p/b", "/p/c"].map(|path| create(path, &data, 0)));
+    server.call(&client, &Request::Multi(ops.clone()), |_| ()).unwrap();
+    assert!(server.children(&client, "/p", false).unwrap().is_empty());
+    ops.insert(2, Op::Delete { path: "/p/a", version: -1 });
+    server.call(&client, &Request::Multi(ops), |_| ()).unwrap();
+    assert_eq!(server.children(&client, "/p", false).unwrap(), ["b", "c"]);
+}
+
+#[test]
 fn distinct_acls_and_indexed_paths_count_as_memory() {
     let mut server = Server::new();
     let client = server.connect();
