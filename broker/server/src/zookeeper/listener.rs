@@ -3,15 +3,15 @@
 
 use std::fs::File;
 use std::io;
-use std::net::{Ipv4Addr, SocketAddr, TcpListener as StdListener};
+use std::net::{Ipv4Addr, TcpListener as StdListener};
 use std::path::Path;
 use std::rc::Rc;
 use std::time::Duration;
 
-use broker_config::{Config, HostPort};
+use broker_config::Config;
 use broker_engine::node::Error;
 use broker_runtime::{self as runtime, TcpListener, descriptors};
-use broker_transport::net::listener::{ListenerHandle, Listeners, accept, bind, try_bind};
+use broker_transport::net::listener::{ListenerHandle, Listeners, accept, bind, bind_first, try_bind};
 use broker_transport::net::{resolver, socket};
 use socket2::Socket;
 
@@ -55,11 +55,7 @@ pub async fn bind_when_free(shard: Rc<Shard>) {
         runtime::sleep(BIND_RETRY_INTERVAL).await;
         // Binding to a name would resolve it on the shard's thread.
         let Ok(resolved) = resolver::resolve(&address.host, address.port).await else { continue };
-        let numeric =
-            |candidate: &SocketAddr| HostPort { host: candidate.ip().to_string(), port: candidate.port() };
-        let bound =
-            resolved.iter().find_map(|candidate| try_bind(&numeric(candidate), shard.shard_count()).ok());
-        let Some(listeners) = bound else { continue };
+        let Ok(listeners) = bind_first(&resolved, shard.shard_count(), Duration::ZERO) else { continue };
         let address = listeners.address;
         let (sockets, reservation) = listeners.into_parts();
         shard.znodes.reserve_port(reservation);

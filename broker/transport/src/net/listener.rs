@@ -41,29 +41,29 @@ pub struct PortReservation(#[expect(dead_code, reason = "held only to keep the s
 
 /// Binds one socket per shard. Fails if another process uses the port, even with SO_REUSEPORT.
 pub fn bind(address: &HostPort, shards: usize) -> io::Result<Listeners> {
+    bind_first(&resolve(address)?, shards, BIND_TIMEOUT)
+}
+
+/// Like [`bind`], but does not wait for a port that is in use. For optional listeners.
+pub fn try_bind(address: &HostPort, shards: usize) -> io::Result<Listeners> {
+    bind_first(&resolve(address)?, shards, Duration::ZERO)
+}
+
+fn resolve(address: &HostPort) -> io::Result<Vec<SocketAddr>> {
+    Ok((address.host.as_str(), address.port).to_socket_addrs()?.collect())
+}
+
+/// Binds the first usable address of a host. Waits up to `timeout` if its port is in use.
+pub fn bind_first(candidates: &[SocketAddr], shards: usize, timeout: Duration) -> io::Result<Listeners> {
     let mut last_error =
         io::Error::new(io::ErrorKind::NotFound, "the host name does not resolve to any address");
-    for candidate in (address.host.as_str(), address.port).to_socket_addrs()? {
+    for &candidate in candidates {
         let log_wait =
             || broker_log::info!(address = %candidate, "address in use; waiting for it to become free");
-        match retry_while_in_use(BIND_TIMEOUT, log_wait, || bind_all(candidate, shards)) {
+        match retry_while_in_use(timeout, log_wait, || bind_all(candidate, shards)) {
             Ok(listeners) => return Ok(listeners),
             // Do not try other addresses: clients that resolve this name could reach the other process.
             Err(error) if error.kind() == io::ErrorKind::AddrInUse => return Err(error),
-            Err(error) => last_error = error,
-        }
-    }
-    Err(last_error)
-}
-
-/// Like [`bind`], but if the port is in use, tries the host's next address instead of waiting. For optional
-/// listeners.
-pub fn try_bind(address: &HostPort, shards: usize) -> io::Result<Listeners> {
-    let mut last_error =
-        io::Error::new(io::ErrorKind::NotFound, "the host name does not resolve to any address");
-    for candidate in (address.host.as_str(), address.port).to_socket_addrs()? {
-        match bind_all(candidate, shards) {
-            Ok(listeners) => return Ok(listeners),
             Err(error) => last_error = error,
         }
     }
@@ -317,5 +317,12 @@ mod tests {
         drop(first);
         let _all = bind_all(SocketAddr::from(([0; 4], port)), 1).expect("free");
         assert!(bind_all(loopback(port), 1).is_err());
+    }
+
+    #[test]
+    fn the_next_address_is_not_tried_if_the_port_is_in_use() {
+        let other = bind_all(loopback(0), 1).expect("a free port");
+        let outcome = bind_first(&[other.address, loopback(0)], 1, Duration::ZERO);
+        assert_eq!(outcome.unwrap_err().kind(), io::ErrorKind::AddrInUse);
     }
 }
