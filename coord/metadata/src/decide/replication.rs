@@ -339,7 +339,12 @@ pub fn alter_replica_configs(
             for (partition, state) in topic.indexed_partitions() {
                 // A leader in format version 1 also counts the replicas that are being added.
                 let replicas = state.replicas.len();
-                if old_min_isr.min(replicas) != context.effective_min_insync_replicas(replicas) {
+                let min_isr = context.effective_min_insync_replicas(replicas);
+                // Replicas that became eligible under a controller's higher default keep the leader from
+                // committing.
+                let is_blocked =
+                    !state.eligible_leader_replicas.is_empty() && state.in_sync_replicas.len() >= min_isr;
+                if old_min_isr.min(replicas) != min_isr || is_blocked {
                     let state = state.reevaluated(context);
                     changes.push(MetadataRecord::PartitionChange {
                         topic_id: topic.id,

@@ -355,6 +355,16 @@ fn changing_the_effective_min_isr_raises_the_partition_epoch() {
     let state = set(&mut cluster, "2");
     assert!(state.eligible_leader_replicas.is_empty(), "the leader commits without broker 2 from now on");
     assert_eq!((state.partition_epoch, state.leader_epoch), (epoch + 3, LeaderEpoch(0)));
+
+    let stale =
+        PartitionImage { eligible_leader_replicas: [BROKERS[2]].into(), partition_epoch: epoch + 4, ..state };
+    let (topic_id, config) = (cluster.topic, "min.insync.replicas".to_owned());
+    let records = [
+        MetadataRecord::TopicConfig { topic_id, config, value: None },
+        MetadataRecord::PartitionChange { topic_id, partition: PartitionId(0), state: stale.into() },
+    ];
+    cluster.image.replay_all(&records).unwrap();
+    assert!(set(&mut cluster, "1").eligible_leader_replicas.is_empty(), "although 1 is also the default");
 }
 
 #[test]
