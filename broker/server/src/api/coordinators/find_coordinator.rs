@@ -33,29 +33,30 @@ pub(crate) async fn handle(call: Call) -> HandlerResult {
         FIRST_VERSION_WITH_KEYS.. => &request.coordinator_keys[..],
         _ => std::slice::from_ref(&request.key),
     };
-    let is_any_allowed = |kind| keys.iter().any(|key| call.is_authorized(Operation::Describe, kind, key));
+    let authorize = |key: &Cow<'_, str>| match request.key_type {
+        GROUP => call.authorize(Operation::Describe, ResourceType::Group, key),
+        TRANSACTION => call.authorize(Operation::Describe, ResourceType::TransactionalId, key),
+        _ => call.authorize_cluster(Operation::ClusterAction),
+    };
+    let verdicts: Vec<_> = keys.iter().map(authorize).collect();
+    let is_any_allowed = verdicts.iter().any(Result::is_ok);
     let (ensured, topic) = match request.key_type {
-        GROUP if is_any_allowed(ResourceType::Group) => {
+        GROUP if is_any_allowed => {
             let ensured = coordinator_topic::ensure_offsets_topic(shard).await;
             (ensured, shard.groups.coordinators.topic())
         }
-        TRANSACTION if is_any_allowed(ResourceType::TransactionalId) => {
+        TRANSACTION if is_any_allowed => {
             let ensured = coordinator_topic::ensure_transactions_topic(shard).await;
             (ensured, shard.transactions.coordinators.topic())
         }
         _ => (Ok(()), None),
     };
     let image = shard.image();
-    let authorize = |key_type: i8, key: &str| match key_type {
-        GROUP => call.authorize(Operation::Describe, ResourceType::Group, key),
-        TRANSACTION => call.authorize(Operation::Describe, ResourceType::TransactionalId, key),
-        _ => call.authorize_cluster(Operation::ClusterAction),
-    };
     let lookup = CoordinatorLookup {
         node_id: shard.broker_id().0,
         listener: call.listener(),
         address: &call.local_listener().advertised,
-        authorize: &authorize,
+        verdicts: &verdicts,
         topic_status: ensured.map_err(|_| ErrorCode::COORDINATOR_NOT_AVAILABLE),
         cluster: topic.filter(|_| shard.broker.cluster.is_some()).map(|topic| (&*image, topic)),
     };
@@ -68,8 +69,8 @@ struct CoordinatorLookup<'a> {
     /// The client's listener.
     listener: &'a str,
     address: &'a HostPort,
-    /// Authorizes a lookup, given the key type and the key.
-    authorize: &'a dyn Fn(i8, &str) -> Result<(), ErrorCode>,
+    /// The authorization result of each key, in request order.
+    verdicts: &'a [Result<(), ErrorCode>],
     /// An error if the coordinator topic could not be created.
     topic_status: Result<(), ErrorCode>,
     /// The metadata and the coordinator topic. `None` on a standalone node, which coordinates every key.
@@ -90,11 +91,14 @@ impl CoordinatorLookup<'_> {
         version: i16,
     ) -> FindCoordinatorResponse<'a> {
         if version >= FIRST_VERSION_WITH_KEYS {
-            let coordinators =
-                request.coordinator_keys.iter().map(|key| self.coordinator(request.key_type, key, version));
+            let coordinators = request
+                .coordinator_keys
+                .iter()
+                .zip(self.verdicts)
+                .map(|(key, verdict)| self.coordinator(request.key_type, key, *verdict, version));
             return FindCoordinatorResponse { coordinators: coordinators.collect(), ..Default::default() };
         }
-        let found = self.coordinator(request.key_type, &request.key, version);
+        let found = self.coordinator(request.key_type, &request.key, self.verdicts[0], version);
         FindCoordinatorResponse {
             error_code: found.error_code,
             error_message: Some(if found.error_code == 0 {
@@ -133,9 +137,15 @@ impl CoordinatorLookup<'_> {
         }
     }
 
-    fn coordinator<'a>(&'a self, key_type: i8, key: &'a str, version: i16) -> Coordinator<'a> {
+    fn coordinator<'a>(
+        &'a self,
+        key_type: i8,
+        key: &'a str,
+        verdict: Result<(), ErrorCode>,
+        version: i16,
+    ) -> Coordinator<'a> {
         let outcome = match key_type {
-            _ if let Err(denied) = (self.authorize)(key_type, key) => Err((denied, denied.message())),
+            _ if let Err(denied) = verdict => Err((denied, denied.message())),
             GROUP | TRANSACTION => {
                 self.topic_status.and_then(|()| self.locate(key)).map_err(|error| (error, ""))
             }
@@ -183,7 +193,7 @@ mod tests {
             node_id: 7,
             listener: "PLAINTEXT",
             address,
-            authorize: &|_, _| Ok(()),
+            verdicts: &[Ok(()), Ok(()), Err(ErrorCode::GROUP_AUTHORIZATION_FAILED)],
             topic_status: Ok(()),
             cluster: None,
         }
@@ -194,10 +204,10 @@ mod tests {
     }
 
     #[test]
-    fn a_standalone_node_coordinates_every_group() {
+    fn a_standalone_node_coordinates_every_authorized_group() {
         let request = FindCoordinatorRequest {
             key_type: GROUP,
-            coordinator_keys: vec!["a".into(), "b".into()],
+            coordinator_keys: vec!["a".into(), "b".into(), "denied".into()],
             ..Default::default()
         };
         let address = address();
@@ -207,7 +217,10 @@ mod tests {
             .coordinators
             .iter()
             .map(|c| (c.key.as_ref(), c.node_id, c.host.as_ref(), c.port, c.error_code));
-        assert_eq!(rows.collect::<Vec<_>>(), [("a", 7, "h", 9, 0), ("b", 7, "h", 9, 0)]);
+        assert_eq!(
+            rows.collect::<Vec<_>>(),
+            [("a", 7, "h", 9, 0), ("b", 7, "h", 9, 0), ("denied", -1, "", -1, 30)]
+        );
         let old = FindCoordinatorRequest { key: "a".into(), ..Default::default() };
         let response = lookup.response(&old, 1);
         assert_eq!(
@@ -220,8 +233,9 @@ mod tests {
     fn there_is_no_share_coordinator_and_unknown_types_are_invalid() {
         let address = address();
         let lookup = lookup(&address);
-        let error =
-            |key_type, key: &str, version| ErrorCode(lookup.coordinator(key_type, key, version).error_code);
+        let error = |key_type, key: &str, version| {
+            ErrorCode(lookup.coordinator(key_type, key, Ok(()), version).error_code)
+        };
         assert_eq!(error(TRANSACTION, "t", 6), ErrorCode::NONE);
         assert_eq!(error(SHARE, "g:AAAAAAAAAAAAAAAAAAAAAA:0", 5), ErrorCode::INVALID_REQUEST);
         assert_eq!(error(SHARE, "g:AAAAAAAAAAAAAAAAAAAAAA:0", 6), ErrorCode::COORDINATOR_NOT_AVAILABLE);
