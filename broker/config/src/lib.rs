@@ -30,7 +30,6 @@ pub mod voters;
 pub use crate::settings::security::ClusterTls;
 pub use flags::Flags;
 pub use settings::Config;
-pub use settings::checks::CheckError;
 pub use settings::listeners::{
     CLUSTER_LISTENER, ClientListener, Listener, ListenerError, SecurityProtocol, ZOOKEEPER_LISTENER,
     host_name,

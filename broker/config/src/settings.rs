@@ -814,35 +814,29 @@ mod tests {
             cluster_secret_file: Some("secret".into()),
             ..Config::default()
         };
-        assert_eq!(valid.check(), Ok(()));
+        assert_eq!(valid.problems().first(), None);
         let mut other = Config { node_id: 3, ..valid.clone() };
-        assert!(other.check().unwrap_err().to_string().contains("node 3 is not in controller_quorum_voters"));
+        assert!(other.problems()[0].contains("node 3 is not in controller_quorum_voters"));
         other.process_roles = ProcessRoles(vec!["broker".into()]);
-        assert!(other.check().unwrap_err().to_string().contains("cluster_listen is required"));
+        assert!(other.problems()[0].contains("cluster_listen is required"));
         other.cluster_listen = Some(HostPort { host: "c".into(), port: 0 });
-        assert_eq!(other.check(), Ok(()));
+        assert_eq!(other.problems().first(), None);
         let without_role = Config { process_roles: other.process_roles.clone(), ..valid.clone() };
-        assert!(without_role.check().unwrap_err().to_string().contains("must include controller"));
+        assert!(without_role.problems()[0].contains("must include controller"));
         let without_secret = Config { cluster_secret_file: None, ..valid };
-        assert!(without_secret.check().unwrap_err().to_string().contains("requires cluster_secret_file"));
+        assert!(without_secret.problems()[0].contains("requires cluster_secret_file"));
     }
 
     #[test]
     fn invalid_group_limits_are_rejected_by_name() {
-        assert_eq!(Config::default().check(), Ok(()));
+        assert_eq!(Config::default().problems().first(), None);
         let config =
             Config { group_min_session_timeout_ms: 10, group_max_session_timeout_ms: 5, ..Config::default() };
         assert_eq!(
-            config.check().map_err(|error| error.to_string()),
-            Err(
-                "group_min_session_timeout_ms = 10 must not be greater than group_max_session_timeout_ms = 5"
-                    .to_owned()
-            )
+            config.problems()[0],
+            "group_min_session_timeout_ms = 10 must not be greater than group_max_session_timeout_ms = 5"
         );
         let config = Config { offsets_topic_segment_bytes: 1000, ..Config::default() };
-        assert_eq!(
-            config.check().map_err(|error| error.to_string()),
-            Err("offsets_topic_segment_bytes = 1000 is too small".to_owned())
-        );
+        assert_eq!(config.problems()[0], "offsets_topic_segment_bytes = 1000 is too small");
     }
 }

@@ -55,7 +55,9 @@ pub(super) fn resolve(config: &mut Config) -> Result<(), Error> {
             "this controller is not among them; list all controllers, on all nodes, or set controller.quorum.auto.join.enable",
         ));
     }
-    config.check().map_err(|problem| invalid(&problem.to_string()))?;
+    if let Some(problem) = config.problems().first() {
+        return Err(invalid(problem));
+    }
     if !is_complete
         && let Err(error) = storage::data_dir::write_file(&config.data_dir, FILE, &voters.to_string())
     {

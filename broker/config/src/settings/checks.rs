@@ -7,20 +7,9 @@ use super::security::ClusterAuthentication;
 use super::{Config, SETTINGS};
 use crate::values::HostPort;
 
-/// A setting that is out of range or conflicts with another.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{0}")]
-pub struct CheckError(String);
-
 impl Config {
-    /// Validates the whole configuration and returns the first error, which names the key, the value and the
-    /// allowed values.
-    pub fn check(&self) -> Result<(), CheckError> {
-        self.problems().into_iter().next().map(CheckError).map_or(Ok(()), Err)
-    }
-
-    /// Returns all validation errors, of which [`Config::check`] reports only the first.
-    pub(crate) fn problems(&self) -> Vec<String> {
+    /// Validates the whole configuration. Each problem names the key, the value and the allowed values.
+    pub fn problems(&self) -> Vec<String> {
         let range_checks = [
             ("producer_id_expiration_check_interval_ms", self.producer_id_expiration_check_interval_ms > 0),
             ("connection_in_flight_max", self.connection_in_flight_max > 0),
