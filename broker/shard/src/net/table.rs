@@ -419,7 +419,7 @@ impl Net {
             ("connection_creation", "Connections accepted.", &self.counters.accepted),
             (
                 "connection_refused",
-                "Connections rejected because of max.connections, the open file limit or shutdown.",
+                "Connections rejected because of max.connections, max.connections.per.ip, the open file limit or shutdown.",
                 &self.counters.rejected,
             ),
             (
