@@ -33,9 +33,11 @@ const INITIAL_CHARGE_BYTES: usize = 256 * 1024;
 
 /// The inclusive range of valid frame lengths.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct FrameLengths {
+pub struct FrameLengths {
     pub min: usize,
     pub max: usize,
+    /// The setting that determines `max`.
+    pub setting: &'static str,
 }
 
 /// The reason why a frame cannot be read.
@@ -46,8 +48,7 @@ pub enum FramingError {
     InvalidLength {
         /// The four bytes as received.
         bytes: [u8; 4],
-        /// The largest length that is accepted.
-        max: usize,
+        lengths: FrameLengths,
     },
     /// There is no memory for a frame of this size.
     OutOfMemory {
@@ -66,9 +67,9 @@ impl fmt::Display for FramingError {
             FramingError::InvalidLength { bytes: [0x16, 0x03, _, _], .. } => {
                 f.write_str("received a TLS handshake on a plaintext listener")
             }
-            FramingError::InvalidLength { bytes, max } => write!(
+            FramingError::InvalidLength { bytes, lengths: FrameLengths { min, max, setting } } => write!(
                 f,
-                "invalid request size {}: must be between {FRAME_BYTES_MIN} and {max} bytes (socket.request.max.bytes)",
+                "invalid request size {}: must be between {min} and {max} bytes ({setting})",
                 i32::from_be_bytes(*bytes)
             ),
             FramingError::OutOfMemory { length } => {
@@ -219,8 +220,8 @@ impl FrameReader {
             self.save_carry(input);
             return Ok(Step::NeedInput);
         };
-        let length = valid_length(*prefix, lengths)
-            .ok_or(FramingError::InvalidLength { bytes: *prefix, max: lengths.max })?;
+        let length =
+            valid_length(*prefix, lengths).ok_or(FramingError::InvalidLength { bytes: *prefix, lengths })?;
         if let Some(frame) = input.take_borrowed(length) {
             return Ok(Step::Frame(frame));
         }
@@ -329,7 +330,7 @@ mod tests {
     use crate::net::shared_buffers::{RECEIVE_BUFFER_BYTES, SharedBuffers};
     use futures::FutureExt;
 
-    const UP_TO_1_MIB: FrameLengths = FrameLengths { min: FRAME_BYTES_MIN, max: 1 << 20 };
+    const UP_TO_1_MIB: FrameLengths = FrameLengths { min: FRAME_BYTES_MIN, max: 1 << 20, setting: "limit" };
 
     fn frame(body: &[u8]) -> Vec<u8> {
         [&(body.len() as i32).to_be_bytes(), body].concat()
@@ -424,12 +425,17 @@ mod tests {
         {
             assert_eq!(
                 split(&prefix, 4, &budget),
-                Err(FramingError::InvalidLength { bytes: prefix, max: 1 << 20 })
+                Err(FramingError::InvalidLength { bytes: prefix, lengths: UP_TO_1_MIB })
             );
         }
         assert_eq!(
-            FramingError::InvalidLength { bytes: *b"GET ", max: 1 }.to_string(),
+            FramingError::InvalidLength { bytes: *b"GET ", lengths: UP_TO_1_MIB }.to_string(),
             "received HTTP on a Kafka listener"
+        );
+        let lengths = FrameLengths { min: 4, max: 9, setting: "login.limit" };
+        assert_eq!(
+            FramingError::InvalidLength { bytes: [0, 0, 0, 10], lengths }.to_string(),
+            "invalid request size 10: must be between 4 and 9 bytes (login.limit)"
         );
     }
 

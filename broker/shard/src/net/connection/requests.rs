@@ -211,9 +211,17 @@ impl Driver {
         loop {
             let limits = &self.net.limits;
             let lengths = match self.connection.is_authenticated.get() {
-                true => FrameLengths { min: FRAME_BYTES_MIN, max: limits.frame_bytes_max },
+                true => FrameLengths {
+                    min: FRAME_BYTES_MIN,
+                    max: limits.frame_bytes_max,
+                    setting: "socket.request.max.bytes",
+                },
                 // Raw SASL tokens have no request header.
-                false => FrameLengths { min: LOGIN_BYTES_MIN, max: limits.login_frame_bytes_max },
+                false => FrameLengths {
+                    min: LOGIN_BYTES_MIN,
+                    max: limits.login_frame_bytes_max,
+                    setting: "sasl.server.max.receive.size",
+                },
             };
             let step = self.reader.step(input, lengths, &self.net.budget);
             match step.map_err(CloseReason::InvalidFrame)? {
