@@ -7,11 +7,14 @@ use std::ops::Range;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
+use protocol::records::{BatchError, CRC_START};
+
 use super::format::{self, DIRECTORY, FileKind, KEPT_SPANS_FILE, LOST_SUFFIX, TOMBSTONE_FILES, Tombstone};
 use super::reader::parts_of;
 use super::table::{FileNumber, SegmentPosition, Span, SpanTable};
 use crate::clock::MonotonicMs;
 use crate::partition::directory::{METADATA_FILE, parse_metadata};
+use crate::partition::read::scan::{CHUNK_BYTES, UNVERIFIED_BYTES_MAX};
 use crate::partition::segment::parse_file_name;
 use crate::record_log::decode_file;
 use crate::store::cleanup::strays::STRAYS;
@@ -88,6 +91,27 @@ impl SegmentFile {
     /// The file cannot be examined.
     pub fn size(&self) -> io::Result<u64> {
         Ok(self.file.metadata()?.len().max(self.spans.last().map_or(0, |(span, _)| span.range().end)))
+    }
+
+    /// Verifies the checksum of a very large batch in pieces, so that a corrupt length field does not cause an
+    /// allocation of that `size`. Smaller batches always pass. Preserves the read position.
+    ///
+    /// # Errors
+    /// The file cannot be read.
+    pub fn check_batch_size(&mut self, position: u64, size: usize) -> io::Result<Result<(), BatchError>> {
+        if size <= UNVERIFIED_BYTES_MAX {
+            return Ok(Ok(()));
+        }
+        let (mut stored, mut computed, mut piece) = ([0; 4], 0, vec![0; CHUNK_BYTES]);
+        let resume_at = std::mem::replace(&mut self.position, position + (CRC_START - stored.len()) as u64);
+        self.read_exact(&mut stored)?;
+        let mut covered = self.by_ref().take((size - CRC_START) as u64);
+        while let len @ 1.. = covered.read(&mut piece)? {
+            computed = crc32c::crc32c_append(computed, &piece[..len]);
+        }
+        self.position = resume_at;
+        let stored = u32::from_be_bytes(stored);
+        Ok(if stored == computed { Ok(()) } else { Err(BatchError::CrcMismatch { stored, computed }) })
     }
 
     fn read_span(&self, index: usize) -> Vec<u8> {

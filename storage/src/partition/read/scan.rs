@@ -6,11 +6,11 @@ use protocol::records::{BATCH_HEADER_BYTES, BatchError, BatchView, CRC_START, LO
 use std::ops::ControlFlow;
 
 /// The size of one read.
-const CHUNK_BYTES: usize = 512 * 1024;
+pub(crate) const CHUNK_BYTES: usize = 512 * 1024;
 /// The upper bound on a batch's size, which protects against a corrupt length field.
 pub(crate) const MAX_BATCH_BYTES: usize = 1 << 30;
 /// The largest batch that is read into memory before its checksum has confirmed its length.
-const UNVERIFIED_BYTES_MAX: usize = 32 << 20;
+pub(crate) const UNVERIFIED_BYTES_MAX: usize = 32 << 20;
 
 /// Why a scan ended.
 #[derive(Debug, Clone, PartialEq, Eq)]

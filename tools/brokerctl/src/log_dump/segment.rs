@@ -24,13 +24,15 @@ pub(super) fn dump(path: &Path, output: &mut Output<'_, impl Write>) -> Result<b
     let read_error = |source| LogDumpError::Read { path: path.to_owned(), source };
     let name = path.display().to_string();
     output.detail(&Line::File { path: name.clone() })?;
+    // Look for the next segment first, because a running broker trims a segment before it creates the next.
+    let end_offset = next_segment_offset(path);
     let mut reader = SegmentReader::open(path).map_err(read_error)?;
     let (mut batches, mut records, mut is_valid) = (0, 0, true);
     let mut next_offset = base_offset_of(path).unwrap_or(0);
     // A lower bound for the remaining batches. The checksum does not cover a base offset, so a gap counts only
     // once the next batch confirms it.
     let mut min_offset = next_offset;
-    let is_recycled = may_have_leftover_data(path).map_err(read_error)?;
+    let is_recycled = end_offset.is_none() && path.with_file_name("recycled").exists();
     // The search for a valid batch never trusts the length of a corrupt one, which may span other batches.
     let mut search_from = 0;
     loop {
@@ -62,10 +64,14 @@ pub(super) fn dump(path: &Path, output: &mut Output<'_, impl Write>) -> Result<b
         let bytes = match entry {
             SegmentEntry::End => break,
             SegmentEntry::Zeros(bytes) => {
-                output.detail(&Line::Padding { position, bytes })?;
+                if kind_of(path).is_some() && end_offset.is_some_and(|end| next_offset < end) {
+                    report_damage(output, format!("a closed segment ends with {bytes} zero bytes"))?;
+                } else {
+                    output.detail(&Line::Padding { position, bytes })?;
+                }
                 break;
             }
-            SegmentEntry::Invalid { reason, remaining_bytes } => {
+            SegmentEntry::Invalid { reason, remaining_bytes, .. } => {
                 report_damage(
                     output,
                     format!("{reason}; the remaining {remaining_bytes} bytes cannot be read"),
@@ -114,18 +120,15 @@ pub(super) fn dump(path: &Path, output: &mut Output<'_, impl Write>) -> Result<b
     Ok(is_valid)
 }
 
-/// Whether this is the last segment of a partition that recycles deleted segment files.
-fn may_have_leftover_data(path: &Path) -> io::Result<bool> {
-    if !path.with_file_name("recycled").exists() {
-        return Ok(false);
-    }
-    for other in path.with_file_name(".").read_dir()? {
-        let other = other?.path();
-        if other.extension() == path.extension() && base_offset_of(&other) > base_offset_of(path) {
-            return Ok(false);
-        }
-    }
-    Ok(true)
+/// The base offset of the next segment in the directory, if that can be listed.
+fn next_segment_offset(path: &Path) -> Option<i64> {
+    let base_offset = base_offset_of(path)?;
+    let files = path.with_file_name(".").read_dir().ok()?.flatten().map(|entry| entry.path());
+    files
+        .filter(|other| other.extension() == path.extension())
+        .filter_map(|other| base_offset_of(&other))
+        .filter(|other| *other > base_offset)
+        .min()
 }
 
 fn validate_batch(bytes: &[u8]) -> Result<(), BatchError> {
@@ -154,6 +157,8 @@ pub(super) enum SegmentEntry {
     Invalid {
         reason: BatchError,
         remaining_bytes: u64,
+        /// Set if the header is plausible, but the checksum does not confirm its length.
+        base_offset: Option<i64>,
     },
     /// Zeros up to the end of the file: segments are written in whole blocks.
     Zeros(u64),
@@ -167,7 +172,7 @@ impl SegmentEntry {
             SegmentEntry::Batch(bytes) => {
                 BatchView::parse(bytes).is_ok_and(|batch| batch.base_offset() < next_offset)
             }
-            SegmentEntry::Invalid { .. } => true,
+            SegmentEntry::Invalid { base_offset, .. } => base_offset.is_none_or(|base| base < next_offset),
             SegmentEntry::Zeros(_) | SegmentEntry::End => false,
         }
     }
@@ -207,11 +212,19 @@ impl SegmentReader {
             }
             Err(reason) => return self.padding_or_invalid(reason, remaining_bytes, &bytes),
         };
+        if let Err(reason) = self.file.get_mut().check_batch_size(self.position, needed)? {
+            let base_offset = bytes.first_chunk().copied().map(i64::from_be_bytes);
+            return Ok(SegmentEntry::Invalid { reason, remaining_bytes, base_offset });
+        }
         self.file.by_ref().take((needed - bytes.len()) as u64).read_to_end(&mut bytes)?;
         if bytes.len() < needed {
             // The file has shrunk while it was read.
             let reason = BatchError::Truncated { needed, available: bytes.len() };
-            return Ok(SegmentEntry::Invalid { reason, remaining_bytes: bytes.len() as u64 });
+            return Ok(SegmentEntry::Invalid {
+                reason,
+                remaining_bytes: bytes.len() as u64,
+                base_offset: None,
+            });
         }
         self.position += needed as u64;
         Ok(SegmentEntry::Batch(bytes))
@@ -227,6 +240,7 @@ impl SegmentReader {
                 if header.first_chunk().is_some_and(|base| offsets.contains(&i64::from_be_bytes(*base)))
                     && let Err(BatchError::Truncated { needed, .. }) = BatchView::parse(header)
                     && position + needed as u64 <= self.len
+                    && self.file.get_mut().check_batch_size(position, needed)?.is_ok()
                     && BatchView::parse(&self.read_at(position, needed)?).and_then(BatchView::checked).is_ok()
                 {
                     self.position = self.file.seek(io::SeekFrom::Start(position))?;
@@ -253,7 +267,7 @@ impl SegmentReader {
             return Ok(SegmentEntry::Zeros(remaining_bytes));
         }
         self.file.seek(io::SeekFrom::Start(self.position))?;
-        Ok(SegmentEntry::Invalid { reason, remaining_bytes })
+        Ok(SegmentEntry::Invalid { reason, remaining_bytes, base_offset: None })
     }
 
     fn only_zeros_follow(&mut self) -> io::Result<bool> {

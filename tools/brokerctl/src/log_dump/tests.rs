@@ -309,3 +309,33 @@ fn leftover_data_in_a_recycled_active_segment_is_not_damage() {
         assert!(run_dump(&args(data.path())).1.is_err(), "a closed segment has no leftover data");
     }
 }
+
+#[test]
+fn zeros_are_damage_only_in_place_of_the_records_of_a_closed_segment() {
+    for batches in 0..=2 {
+        let data = tempfile::tempdir().unwrap();
+        let path = data.path().join("00000000000000000000.log");
+        let content = [0, 2].map(|offset| batch(offset, Compression::None))[..batches].concat();
+        fs::write(&path, [content, vec![0; 5000]].concat()).unwrap();
+        run_dump(&args(&path)).1.expect("an active segment may be preallocated");
+        fs::write(data.path().join("00000000000000000004.log"), "").unwrap();
+        let (text, result) = run_dump(&args(&path));
+        assert_eq!(result.is_ok(), batches == 2, "{text}");
+    }
+}
+
+#[test]
+fn a_huge_batch_is_loaded_only_if_its_checksum_confirms_its_length() {
+    let data = tempfile::tempdir().unwrap();
+    fs::write(data.path().join("recycled"), "").unwrap();
+    let path = data.path().join("00000000000000000000.log");
+    let mut huge = BatchBuilder::new(BatchOptions { base_offset: 2, ..BatchOptions::default() });
+    huge.append(NOW_MS, None, Some(&vec![7; 32 << 20]), &[]);
+    let mut bytes = [batch(0, Compression::None), huge.build().unwrap().to_vec()].concat();
+    // Adds 32 MiB to the first batch's length.
+    bytes[8] ^= 2;
+    fs::write(&path, bytes).unwrap();
+    let (text, result) = run_dump(&args(&path));
+    assert!(matches!(result, Err(LogDumpError::Damaged(1))), "{result:?}");
+    assert!(text.contains("baseOffset: 2 ") && !text.contains("baseOffset: 0 "), "{text}");
+}
