@@ -112,6 +112,8 @@ struct Inode {
     /// The pending changes, oldest first. An entry is removed when it and all earlier entries are durable.
     unsynced: Vec<PendingChange>,
     modified_ms: i64,
+    /// The position of a byte that cannot be read.
+    unreadable: Option<usize>,
 }
 
 struct PendingChange {
@@ -324,7 +326,7 @@ impl SimDisk {
                 pending.change.apply(&mut content, || pending.durable || survives(rng.random() >> 32));
             }
             let (durable, modified_ms) = (content.clone(), inode.modified_ms);
-            inodes.insert(*id, Inode { durable, current: content, unsynced: Vec::new(), modified_ms });
+            inodes.insert(*id, Inode { durable, current: content, modified_ms, ..Inode::default() });
         }
         Self::with_state(State {
             seed: rng.random(),
@@ -424,6 +426,13 @@ impl SimDisk {
                 *byte ^= xor;
             }
         }
+    }
+
+    /// Makes reads that include the byte at `pos` of a file fail with EIO, until the next crash.
+    pub fn make_unreadable(&self, path: &Path, pos: usize) {
+        let state = &mut *self.state.borrow_mut();
+        let id = state.lookup(path).expect("a file to damage");
+        state.inode(id).unreadable = Some(pos);
     }
 
     /// A copy of a file's content as a reader sees it.

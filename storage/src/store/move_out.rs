@@ -9,7 +9,7 @@ use crate::error::StorageError;
 use crate::partition::aborted;
 use crate::partition::directory::{ignore_not_found, write_file, write_metadata};
 use crate::partition::log::PartitionLog;
-use crate::partition::repair::damaged_files::{DAMAGED_SUFFIX, LOST_SUFFIX};
+use crate::partition::repair::damaged_files::{DAMAGED_SUFFIX, LOST_SUFFIX, read_around_bad_blocks};
 use crate::partition::segment::{file_name, parse_file_name};
 use crate::planted::PlantedBug;
 use crate::record_log::encode_file;
@@ -251,7 +251,13 @@ impl<D: Disk> LogMove<D> {
         while position < file.bytes {
             let len = PIECE_BYTES.min(file.bytes - position) as usize;
             let permit = self.log.inner.shared.gates.read(len).await;
-            let piece = source.read_at(position, len).await?;
+            let piece = match source.read_at(position, len).await {
+                // A bad sector may be the reason that the file was quarantined.
+                Err(error) if error.is_unreadable() && name.ends_with(LOST_SUFFIX) => {
+                    read_around_bad_blocks(&source, position, len).await?
+                }
+                piece => piece?,
+            };
             drop(permit);
             if piece.len() < len {
                 return Ok(false);

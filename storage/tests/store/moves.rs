@@ -9,7 +9,7 @@ use std::{
 };
 use storage::{
     AppendError, Offset, PartitionLog, PartitionSpec, ProducerId, StoreConfig,
-    disk::{Disk, SimDisk, sim::Survival},
+    disk::{BLOCK, Disk, SimDisk, sim::Survival},
     store::{LogMove, MoveError, StagedLog, remove_staged, staged_logs},
 };
 
@@ -201,7 +201,7 @@ fn a_move_finishes_only_for_a_sealed_log_and_with_enough_free_space() {
 }
 
 #[test]
-fn a_move_keeps_the_files_of_an_accepted_loss() -> TestResult<()> {
+fn a_move_keeps_the_readable_blocks_of_an_accepted_loss() -> TestResult<()> {
     const NAME: &str = "00000000000000000000.log.damaged.lost";
     let (disk, mut state) = (SimDisk::new(1), ExternalState::default());
     let mut node = Node::start(&disk, &state)?;
@@ -214,11 +214,16 @@ fn a_move_keeps_the_files_of_an_accepted_loss() -> TestResult<()> {
         disk.files().into_iter().find(is_match).ok_or(format!("no {name} in {directory}"))
     };
     let segment = find(DIRECTORIES[1], "00000000000000000000.log")?;
-    disk.link(&segment, &segment.with_file_name(NAME));
-    let content = disk.content(&segment);
+    let (lost, mut content) = (segment.with_file_name(NAME), vec![7; 2 * BLOCK + 10]);
+    write(&disk, &lost, &content[..BLOCK]);
+    disk.make_unreadable(&lost, 0);
+    assert!(node.begin_move(&state).is_err(), "no block is readable");
+    write(&disk, &lost, &content);
+    disk.make_unreadable(&lost, BLOCK);
+    content[BLOCK..2 * BLOCK].fill(0);
 
     let copy = node.begin_move(&state)?;
     node.switch(&mut state, copy)?;
-    assert_eq!(disk.content(&find(DIRECTORIES[0], NAME)?), content);
+    assert_eq!(disk.content(&find(DIRECTORIES[0], NAME)?), Some(content));
     Ok(())
 }

@@ -1,6 +1,6 @@
 //! Open files of the simulated disk.
 
-use super::{Change, InodeId, PendingChange, SimDisk, SimOp};
+use super::{Change, Inode, InodeId, PendingChange, SimDisk, SimOp};
 use crate::{
     disk::{BLOCK, DiskFile, DiskResult, FrozenBuf, OpenMode},
     error::{DiskError, DiskOperation},
@@ -81,9 +81,12 @@ impl DiskFile for SimFile {
             .check_alive()
             .and_then(|()| state.inject_fault(SimOp::Read))
             .map_err(self.error_mapper("read"))?;
-        let content = &state.inode(self.id).current;
+        let Inode { current: content, unreadable, .. } = &*state.inode(self.id);
         let start = (pos as usize).min(content.len());
         let end = (start + len).min(content.len());
+        if unreadable.is_some_and(|at| (start..end).contains(&at)) {
+            return Err(self.error_mapper("read")(io::Error::from_raw_os_error(libc::EIO)));
+        }
         Ok(Bytes::copy_from_slice(&content[start..end]))
     }
 

@@ -8,7 +8,7 @@
 
 use crate::{
     clock::WallClockMs,
-    disk::{Disk, DiskFile, OpenMode, schedule_removal},
+    disk::{BLOCK, Disk, DiskFile, OpenMode, schedule_removal},
     error::StorageError,
     partition::{
         directory::{METADATA_FILE, write_metadata},
@@ -17,6 +17,7 @@ use crate::{
         segment::parse_file_name,
         state::LogState,
     },
+    retained::SegmentReader,
     store::ShardStore,
     types::Offset,
 };
@@ -47,6 +48,30 @@ fn with_suffix(path: &Path, suffix: &str) -> PathBuf {
     let mut name = path.as_os_str().to_owned();
     name.push(suffix);
     name.into()
+}
+
+/// Reads a part of a `*.lost` file block by block, with zeros in place of unreadable blocks. Fails if no block
+/// is readable, because that may be a temporary failure of the whole device.
+pub(crate) async fn read_around_bad_blocks<D: Disk>(
+    file: &SegmentReader<D>,
+    position: u64,
+    len: usize,
+) -> Result<Bytes, StorageError> {
+    let (mut bytes, mut errors) = (Vec::with_capacity(len), Vec::new());
+    for at in (0..len).step_by(BLOCK) {
+        let block_bytes = BLOCK.min(len - at);
+        match file.read_at(position + at as u64, block_bytes).await {
+            Err(error) if error.is_unreadable() && errors.len() + 1 < len.div_ceil(BLOCK) => {
+                bytes.resize(bytes.len() + block_bytes, 0);
+                errors.push(error);
+            }
+            block => bytes.extend_from_slice(&block?),
+        }
+    }
+    if let Some(error) = errors.first() {
+        tracing::warn!(target: LOGGER, %error, position, "copying the unreadable blocks of a *.lost file as zeros");
+    }
+    Ok(bytes.into())
 }
 
 impl<D: Disk> ShardStore<D> {
