@@ -54,6 +54,17 @@ impl LeaderEpochCache {
         true
     }
 
+    /// Takes three consecutive batches that were already assigned. If the first began the latest epoch and both
+    /// others have a lower one, its epoch is corrupt, and theirs replace it. A single lower epoch proves nothing,
+    /// because it may be the corrupt one.
+    pub(crate) fn remove_outlier(&mut self, [first, second, third]: [EpochEntry; 3]) {
+        if self.entries.last() == Some(&first) && second.epoch.max(third.epoch) < first.epoch {
+            self.entries.pop();
+            self.assign(second.epoch, first.start_offset);
+            self.assign(third.epoch, third.start_offset);
+        }
+    }
+
     /// Returns the cache as presented to clients. `leadership_epoch` is set if this broker leads the
     /// partition. Until it has a batch, that epoch starts and ends at the log end offset (KIP-320).
     ///
@@ -210,6 +221,23 @@ mod tests {
         assert_eq!(*stored.client_view(Some(LeaderEpoch(2)), Offset(50)), stored);
         // The caller's metadata may be stale, while the log already has batches of the next epoch.
         assert_eq!(*stored.client_view(Some(LeaderEpoch(1)), Offset(50)), stored);
+    }
+
+    #[test]
+    fn an_epoch_is_an_outlier_only_if_the_next_two_batches_contradict_it() {
+        for (epochs, expected) in [
+            ([9, 5, 6], cache(&[(5, 0), (6, 2)])),
+            ([5, 1, 5], cache(&[(5, 0)])),
+            ([5, 5, 1], cache(&[(5, 0)])),
+        ] {
+            let batches: [_; 3] = std::array::from_fn(|i| EpochEntry {
+                epoch: LeaderEpoch(epochs[i]),
+                start_offset: Offset(i as i64),
+            });
+            let mut recovered = LeaderEpochCache::from_entries(batches);
+            recovered.remove_outlier(batches);
+            assert_eq!(recovered, expected);
+        }
     }
 
     #[test]

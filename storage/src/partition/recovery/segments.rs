@@ -7,6 +7,7 @@ use crate::journal::batch_summary;
 use crate::partition::aborted;
 use crate::partition::cleanup::cleaner::swap;
 use crate::partition::directory::{METADATA_FILE, parse_metadata, remove_index, remove_segment};
+use crate::partition::leader_epoch::EpochEntry;
 use crate::partition::log::LogInner;
 use crate::partition::read::scan::{ScanEnd, scan_batches};
 use crate::partition::repair::damaged_files::{DAMAGED_SUFFIX, is_salvaged};
@@ -38,6 +39,8 @@ pub(crate) struct RecoveryFindings {
     strays: Vec<Offset>,
     /// Segments with recovered data that may be unsynced, as after a process crash without a power failure.
     unsynced: Vec<Offset>,
+    /// The leader epochs of the last two recovered batches, oldest first.
+    recent_epochs: [Option<EpochEntry>; 2],
 }
 
 /// The minimum size of a batch that is compared with its summary in the journal. Skipping smaller batches
@@ -259,7 +262,9 @@ impl<D: Disk> LogInner<D> {
             let mut state = self.state.borrow_mut();
             for batch in iter_batches(&bytes).flatten() {
                 if Offset(batch.base_offset()) >= state.written_end {
-                    state.add_recovered_batch(&batch);
+                    self.update_findings(|findings| {
+                        state.add_recovered_batch(&batch, &mut findings.recent_epochs)
+                    });
                 }
             }
         }
@@ -348,7 +353,7 @@ impl<D: Disk> LogInner<D> {
             if !follows || is_beyond || batch.last_offset() < base_offset.0 || batch.check_crc().is_err() {
                 return ControlFlow::Break(());
             }
-            state.add_recovered_batch(batch);
+            self.update_findings(|findings| state.add_recovered_batch(batch, &mut findings.recent_epochs));
             if batch.size() >= SUMMARY_BATCH_BYTES_MIN.min(self.shared.config.large_batch_bytes) {
                 let summary = batch_summary(batch.bytes());
                 self.update_findings(|findings| findings.large_batches.insert(base_offset, summary));

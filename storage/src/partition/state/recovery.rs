@@ -3,7 +3,7 @@
 
 use super::LogState;
 use crate::partition::index::{IndexedBatch, SegmentIndex};
-use crate::partition::leader_epoch::LeaderEpochCache;
+use crate::partition::leader_epoch::{EpochEntry, LeaderEpochCache};
 use crate::partition::producer_state::{ProducerBatch, ProducerStates};
 use crate::partition::repair::damage::Damage;
 use crate::partition::segment::SegmentMeta;
@@ -73,15 +73,25 @@ impl LogState {
         *active = SegmentMeta { size: 0, max_timestamp: Some(-1), ..segment };
     }
 
-    /// Adds a valid batch that was found after the known end of the active segment.
-    pub(crate) fn add_recovered_batch(&mut self, batch: &BatchView<'_>) {
+    /// Adds a valid batch that was found after the known end of the active segment. The checksum does not
+    /// cover the leader epoch, so it is compared with `recent_epochs`, those of the last two batches.
+    pub(crate) fn add_recovered_batch(
+        &mut self,
+        batch: &BatchView<'_>,
+        recent_epochs: &mut [Option<EpochEntry>; 2],
+    ) {
         let log = &mut self.log;
         let base_offset = Offset(batch.base_offset());
         assert!(base_offset >= log.written_end, "batches are found in order");
         if base_offset > log.written_end {
             log.gaps_below = base_offset;
         }
-        log.leader_epochs.assign(LeaderEpoch(batch.leader_epoch()), base_offset);
+        let current = EpochEntry { epoch: LeaderEpoch(batch.leader_epoch()), start_offset: base_offset };
+        log.leader_epochs.assign(current.epoch, base_offset);
+        if let [Some(first), Some(second)] = *recent_epochs {
+            log.leader_epochs.remove_outlier([first, second, current]);
+        }
+        *recent_epochs = [recent_epochs[1], Some(current)];
         if let Some(producer) = ProducerBatch::from_batch(batch) {
             log.apply_producer_batch(&producer, producer.timestamp_ms);
         }
