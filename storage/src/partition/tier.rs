@@ -258,13 +258,11 @@ impl<D: Disk> PartitionLog<D> {
     /// The end offset of the local segments that `retention.ms` and `retention.bytes` would delete, ignoring
     /// the log's remote data.
     pub async fn expired_end(&self, now_ms: i64) -> Result<Offset, ReadError> {
-        let mut last_loaded = None;
+        let mut may_load = true;
         loop {
             let (end, needs_timestamp) = self.expired_prefix(now_ms);
-            let step = needs_timestamp.map(|segment| (segment.base_offset, segment.max_timestamp.is_some()));
-            let Some((base_offset, _)) = step.filter(|_| step != last_loaded) else { return Ok(end) };
-            self.load_or_verify_timestamp(base_offset).await?;
-            last_loaded = step;
+            let Some(segment) = needs_timestamp.filter(|_| may_load) else { return Ok(end) };
+            may_load = self.load_or_verify_timestamp(segment.base_offset).await?;
         }
     }
 

@@ -2,8 +2,9 @@
 
 use crate::{harness::*, keyed::*};
 use bytes::Bytes;
+use futures::FutureExt;
 use protocol::records::{BatchBuilder, BatchOptions, iter_batches};
-use std::{ops::Range, path::PathBuf, rc::Rc};
+use std::{cell::Cell, ops::Range, path::PathBuf, rc::Rc};
 use storage::{
     Offset, PartitionLog, PartitionSpec, ReadError, StoreConfig, WallClockMs,
     data_dir::FormatVersion,
@@ -813,16 +814,85 @@ fn a_truncation_does_not_rebuild_producers_from_a_corrupt_segment() {
 }
 
 #[test]
-fn a_segment_is_quarantined_however_many_versions_exist() {
-    let (disk, peer) = stopped_store();
-    let (mut run, log) = open(&disk);
-    let first = segments(&disk).remove(0);
-    write(&disk, &first.with_extension("log.damaged"), b"earlier");
-    (1..20)
-        .for_each(|number| write(&disk, &first.with_extension(format!("log.{number}.damaged")), b"earlier"));
-    disk.corrupt(&first, 100, 1);
-    let damaged = disk.content(&first);
-    scrub(&mut run, &log);
-    run.pool.run_until(run.store.repair(&log, &peer)).unwrap();
-    assert!(disk.content(&first.with_extension("log.20.damaged")) == damaged);
+fn a_segment_is_quarantined_unless_it_is_already_linked_and_has_too_many_versions() {
+    for (versions, is_linked, is_quarantined) in [(255, true, true), (256, false, true), (256, true, false)] {
+        let (disk, peer) = stopped_store();
+        let (mut run, log) = open(&disk);
+        let first = segments(&disk).remove(0);
+        let version = |number: u32| first.with_extension(format!("log.{number}.damaged"));
+        match is_linked {
+            true => disk.link(&first, &first.with_extension("log.damaged")),
+            false => write(&disk, &first.with_extension("log.damaged"), b"earlier"),
+        }
+        (1..versions).for_each(|number| write(&disk, &version(number), b"earlier"));
+        disk.corrupt(&first, 100, 1);
+        let expected = disk.content(&first).filter(|_| is_quarantined);
+        scrub(&mut run, &log);
+        run.pool.run_until(run.store.repair(&log, &peer)).unwrap();
+        assert!(disk.content(&version(versions)) == expected, "{versions} {is_linked}");
+    }
+}
+
+#[test]
+fn a_corrupt_leader_epoch_costs_only_its_batch_without_checkpoints() {
+    // The first, a middle and the last batch of a segment.
+    for offset in [0, 2, 6] {
+        let (disk, peer) = stopped_store();
+        let size = peer.content.len() as u64 / BATCHES as u64;
+        disk.corrupt(&segments(&disk)[0], offset * size + 13, 1);
+        remove(&disk, &disk.files().into_iter().find(|path| path.ends_with("checkpoints")).unwrap());
+        let (mut run, log) = open(&disk);
+        run.pool.run_until(run.store.accept_incomplete(&log, WallClockMs(NOW))).unwrap();
+        scrub(&mut run, &log);
+        let empty_peer = Peer { content: Vec::new(), missing: 0..BATCHES };
+        run.pool.run_until(run.store.repair(&log, &empty_peer)).unwrap();
+        assert_eq!(unreadable_offsets(&mut run, &log, &peer.content), [offset as i64]);
+    }
+}
+
+/// Opens a log of six segments, whose checkpoint has no timestamps of the closed ones.
+fn open_without_timestamps(disk: &SimDisk, log_config: storage::LogConfig) -> (Run, PartitionLog<SimDisk>) {
+    let config = StoreConfig { format_version: FormatVersion::V1, ..small_store_config(0, 1) };
+    Run::open_cold(disk, &config, &assigned(), BATCHES as u64).0.shutdown();
+    let spec = spec(0, &Rc::new(log_config));
+    let run = Run::open(disk, config, vec![spec.clone()]).unwrap();
+    let log = run.log(&spec);
+    (run, log)
+}
+
+#[test]
+fn a_timestamp_lookup_finds_a_batch_that_is_flushed_while_it_loads_an_index() {
+    let (mut run, log) = open_without_timestamps(&SimDisk::new(1), small_log_config());
+    run.append_durably(&log, &batch(BatchOptions::default(), 0, 1, 10, NOW + 1));
+    let mut lookup = Box::pin(log.offset_for_timestamp(NOW + 1));
+    assert!(lookup.as_mut().now_or_never().is_none());
+    run.pool.run_until(run.store.flush()).unwrap();
+    assert_eq!(run.pool.run_until(lookup).unwrap().map(|found| found.offset), Some(Offset(BATCHES)));
+}
+
+#[test]
+fn retention_deletes_a_segment_before_it_verifies_the_next() {
+    let disk = SimDisk::new(1);
+    let (mut run, _) =
+        open_without_timestamps(&disk, storage::LogConfig { retention_ms: 1_000, ..small_log_config() });
+    let has_read_halfway = Rc::new(Cell::new(false));
+    let (observed, flag) = (disk.clone(), Rc::clone(&has_read_halfway));
+    disk.set_latency(move |op| {
+        if op == SimOp::Read && segments(&observed).len() == 3 {
+            flag.set(true);
+        }
+        yield_now().boxed_local()
+    });
+    run.pool.run_until(run.store.enforce_retention(storage::ValidatedWallClockMs(NOW + 2_000))).unwrap();
+    assert!(has_read_halfway.get());
+}
+
+#[test]
+fn the_cleaner_verifies_only_segments_that_appear_old_enough() {
+    let config = storage::LogConfig { min_compaction_lag_ms: 1_000, ..compacted() };
+    let (mut run, _) = open_without_timestamps(&SimDisk::new(1), config);
+    for (age_ms, is_verified) in [(999, false), (1_000, true)] {
+        run.clean(NOW + age_ms).unwrap();
+        assert_eq!(run.store.stats().scrubbed_bytes > 0, is_verified);
+    }
 }

@@ -102,7 +102,9 @@ impl<D: Disk> PartitionLog<D> {
 
     async fn find_first_record(&self, min_timestamp: i64) -> Result<Option<TimestampedOffset>, ReadError> {
         let inner = &self.inner;
-        for (segment, is_active) in inner.readable_segments()? {
+        // Search the tail before any await, because a flush moves its batches beyond this copy of the segments.
+        let (segments, in_tail) = (inner.readable_segments()?, inner.find_in_tail(min_timestamp));
+        for (segment, is_active) in segments {
             if inner.largest_timestamp(&segment, is_active).await? < min_timestamp {
                 continue;
             }
@@ -137,7 +139,7 @@ impl<D: Disk> PartitionLog<D> {
                 }
             }
         }
-        Ok(inner.find_in_tail(min_timestamp))
+        Ok(in_tail)
     }
 }
 

@@ -12,20 +12,28 @@ use protocol::records::iter_batches;
 impl<D: Disk> PartitionLog<D> {
     /// Loads an unknown largest timestamp from the segment's index, or verifies a loaded one against the
     /// batches. Retention takes the second step only for a segment that appears to have expired.
-    pub(crate) async fn load_or_verify_timestamp(&self, base_offset: Offset) -> Result<(), ReadError> {
+    ///
+    /// Returns whether it made progress. If not, as after a concurrent append, the caller must not retry at once.
+    pub(crate) async fn load_or_verify_timestamp(&self, base_offset: Offset) -> Result<bool, ReadError> {
         let log = &*self.inner;
         let find = || -> Option<SegmentMeta> {
             log.state.borrow().segments.iter().find(|segment| segment.base_offset == base_offset).copied()
         };
-        if find().is_some_and(|segment| segment.max_timestamp.is_some() && segment.is_timestamp_unverified) {
-            return Box::pin(self.verify_segment(base_offset, async |_| ())).await.map(drop);
+        let progress =
+            || find().map(|segment| (segment.max_timestamp.is_some(), segment.is_timestamp_unverified));
+        let before = progress();
+        if before == Some((true, true)) {
+            // The shard's background I/O limit applies, but no rate limit, which would delay freeing space.
+            Box::pin(self.verify_segment(base_offset, async |_| ())).await?;
+        } else {
+            log.retry_on_file_change(async || {
+                let Some(segment) = find() else { return Ok(()) };
+                let is_active = log.state.borrow().is_active(base_offset);
+                log.largest_timestamp(&segment, is_active).await.map(drop)
+            })
+            .await?;
         }
-        log.retry_on_file_change(async || {
-            let Some(segment) = find() else { return Ok(()) };
-            let is_active = log.state.borrow().is_active(base_offset);
-            log.largest_timestamp(&segment, is_active).await.map(drop)
-        })
-        .await
+        Ok(progress() != before)
     }
 
     /// Verifies the first segment that begins at or after `from` and its transaction index, and marks a

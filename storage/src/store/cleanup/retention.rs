@@ -60,28 +60,24 @@ impl<D: Disk> ShardStore<D> {
         now_ms: i64,
         report: &mut RetentionReport,
     ) -> Result<(), StorageError> {
-        let (mut detached, mut has_flushed, mut last_loaded) = (Vec::new(), false, None);
+        let (mut detached, mut has_flushed) = (Vec::new(), false);
         loop {
             match log.retention_decision(now_ms) {
                 RetentionDecision::Keep => break,
+                RetentionDecision::NeedTimestamp if self.shared.flags.closing.get() => break,
                 RetentionDecision::NeedTimestamp => {
                     let first = log.state.borrow().segments[0];
-                    // Take each step only once, because an append or a swap can invalidate its result.
-                    let step = (first.base_offset, first.max_timestamp.is_some());
-                    if last_loaded.replace(step) == Some(step) || self.shared.flags.closing.get() {
-                        break;
-                    }
                     // Verification reads the whole segment, so free the space of the earlier ones first.
                     if first.is_timestamp_unverified {
                         self.remove_detached(log, std::mem::take(&mut detached), report).await?;
                     }
                     let handle = PartitionLog { inner: Rc::clone(log) };
                     match handle.load_or_verify_timestamp(first.base_offset).await {
-                        Ok(()) => {}
+                        Ok(true) => {}
                         Err(ReadError::Storage(error)) if !log.state.borrow().is_damaged() => {
                             return Err(error);
                         }
-                        Err(_) => break,
+                        Ok(false) | Err(_) => break,
                     }
                 }
                 // Flush only once: the disk may be full, or producers may keep sending records that have

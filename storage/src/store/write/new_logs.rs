@@ -1,8 +1,8 @@
 //! Spreads the creation of many logs' files over time, so that it does not show in the latency of commits.
 //!
 //! A commit waits for the sync of every new inode that is ahead of it. Before a round, the flusher therefore
-//! creates one log at a time, and pauses after each. The journal fills meanwhile: if its utilization would
-//! reach [`FLUSH_FILL_RATIO`] first, the pauses shrink, and then the round creates the logs [in
+//! creates one log at a time, and pauses after each. If the journal's utilization would reach
+//! [`FLUSH_FILL_RATIO`] before all logs exist, the pauses shrink, and then the round creates the logs [in
 //! groups](super::group_sync).
 
 use super::flusher::FLUSH_FILL_RATIO;

@@ -252,7 +252,7 @@ impl<D: Disk> LogInner<D> {
                     <= now_ms.saturating_sub(config.min_compaction_lag_ms)
             {
                 let log = PartitionLog { inner: self.shared.log(self.index).ok_or(ReadError::Deleted)? };
-                Box::pin(log.verify_segment(segment.base_offset, async |_| ())).await?;
+                Box::pin(log.load_or_verify_timestamp(segment.base_offset)).await?;
             }
             if config.max_compaction_lag_ms < i64::MAX && segment.first_timestamp.is_none() {
                 let file = self.open_segment(&segment).await?;
