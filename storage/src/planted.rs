@@ -12,20 +12,20 @@ pub enum PlantedBug {
     /// A follower acknowledges records before it has synced them.
     AckBeforeSync,
     /// The high watermark is computed over the committed ISR, ignoring proposed members.
-    CommitWithoutProposed,
+    HighWatermarkIgnoresPendingIsr,
     /// A new follower truncates to its high watermark (Kafka before KIP-101). Implemented in the engine,
     /// because the replica state machine cannot do it.
     TruncateToHighWatermark,
     /// A follower accepts batches from a former leader.
     StaleLeaderAccepted,
     /// The controller accepts an ISR change that was proposed for an outdated state.
-    AlterWithoutCompareAndSet,
+    StaleIsrChangeAccepted,
     /// A replica joins the ISR as soon as it reaches the high watermark, which may be outdated on a new
     /// leader.
-    JoinAtHighWatermark,
+    IsrExpandedAtHighWatermark,
     /// Neither the leader nor the controller checks broker epochs, so a replica that has lost its disk keeps
     /// its status (KIP-903).
-    IncarnationNotChecked,
+    BrokerEpochNotChecked,
     /// The leader counts its own records before they are synced.
     LeaderCountsUnsynced,
     /// The controller elects any replica as leader.
@@ -33,20 +33,20 @@ pub enum PlantedBug {
     /// A follower acknowledges its durable end, even beyond the offset known to match the leader's log.
     AckBeyondMatch,
     /// A sync of records that have since been truncated is credited to the records that replaced them.
-    SyncOfTruncatedCounts,
+    StaleSyncAfterTruncation,
     /// A rejected proposal is discarded, although a duplicate of it may still be accepted.
-    RefusedProposalForgotten,
+    RejectedIsrChangeDiscarded,
     /// A restarted replica follows the leader from stale metadata, although its log has a later epoch.
     RestartForgetsEpoch,
     /// A leader does not report its epoch before the first append in it, so consumers at the log end treat
     /// their positions as lost (KIP-320). Implemented in the engine.
-    QuietEpochUnknown,
+    EmptyEpochNotReported,
     /// The engine acknowledges a batch to the producer as soon as the leader has appended it.
-    AnsweredBeforeCommit,
+    ProduceAckBeforeCommit,
     /// The engine sends frames that exceed the follower's limit.
     FrameTooLarge,
     /// The engine lets a coordinator serve requests without loading its partition.
-    LeadershipNotLoaded,
+    CoordinatorNotLoaded,
     /// A streams group grants a task that its previous owner has not revoked yet.
     TaskGrantedBeforeRevoked,
     /// A streams group grants a task that another member of the same process holds.
@@ -56,7 +56,7 @@ pub enum PlantedBug {
     /// A stale leader keeps its share partitions, and the coordinator accepts its writes.
     ShareWriterNotFenced,
     /// A new share-partition leader treats records that were acquired but not acknowledged as complete.
-    ShareHoleTakenForGap,
+    ShareUnackedTreatedAsComplete,
     /// A share-partition state update omits the earlier updates, which compaction removes.
     ShareUpdateNotCumulative,
     /// A record is archived before its copy in the dead-letter topic is durable.
@@ -66,9 +66,9 @@ pub enum PlantedBug {
     /// A transaction is completed as soon as one of its partitions has the marker.
     CompleteBeforeMarkers,
     /// A batch is appended although its transaction has ended since the coordinator verified it.
-    AdmissionNotChecked,
+    StaleVerificationAccepted,
     /// The last stable offset passes a transaction whose marker is not committed.
-    UnreplicatedMarkerCounts,
+    LsoPassesUncommittedMarker,
     /// A truncation that removes a marker does not reopen the transaction.
     TruncationForgetsTransactions,
     /// A checkpoint omits the open transactions.
@@ -78,13 +78,13 @@ pub enum PlantedBug {
     /// Compaction removes a marker while records of its transaction remain.
     MarkerCleanedTooEarly,
     /// Compaction treats an aborted record as the latest of its key.
-    AbortedKeysCount,
+    AbortedRecordSupersedesKey,
     /// A partition accepts a marker from a fenced coordinator.
-    OldCoordinatorObeyed,
+    FencedCoordinatorAccepted,
     /// A timed-out transaction is aborted without fencing its producer.
     TimeoutKeepsEpoch,
     /// A duplicate marker is rejected instead of acknowledged.
-    RepeatedMarkerRefused,
+    DuplicateMarkerRejected,
     /// A new coordinator does not send the markers of transactions that its predecessor had prepared.
     PreparedNotResumed,
     /// Offsets of open transactions are visible before the commit.
@@ -96,28 +96,28 @@ pub enum PlantedBug {
     /// A marker is acknowledged before it is committed.
     MarkerNotAwaited,
     /// A ZooKeeper client gets a response before the data that it wrote or read is committed.
-    ZnodeAnsweredBeforeCommit,
+    ZnodeResponseBeforeCommit,
     /// A client that changes a znode that it watches gets the response before the watch event.
-    AnswerBeforeEvent,
+    ResponseBeforeWatchEvent,
     /// A new leader does not give sessions their whole timeout.
     SessionsNotRenewed,
     /// A session is reported as expired by a leader that may have been replaced.
     ExpiredWithoutCommit,
     /// A client that reconnects and restores its watches gets no events for the changes that it missed.
-    WatchesNotCompared,
+    MissedWatchEventsNotSent,
     /// A sequential znode is numbered by the current child count, instead of the number of children ever
     /// created.
-    NameByChildren,
+    SequenceFromChildCount,
     /// The operations before the failed one in a `multi` take effect.
-    HalfMulti,
+    MultiNotAtomic,
     /// Batches that are read from a segment are not checked against their checksums.
     ChecksumNotVerified,
     /// A repair leaves a gap where no replica responds, as if compaction had removed the records.
-    UnavailableTakenForGap,
+    UnavailableTreatedAsCompacted,
     /// A replica that has lost the end of its log stays an eligible leader.
     IncompleteStaysEligible,
     /// The controller trusts a broker whose data directory was restored from a backup.
-    RestoreUnnoticed,
+    DiskRollbackNotDetected,
     /// The health check passes although replicas are out of sync.
     HealthIgnoresReplicas,
     /// A move to another directory switches to a copy that is not synced.
@@ -129,7 +129,7 @@ pub enum PlantedBug {
     /// A chunk is added to the manifest although its upload has failed.
     AddedBeforeUploaded,
     /// The catalog accepts changes from a fenced writer.
-    WriterNotChecked,
+    CatalogWriterNotFenced,
     /// Local retention deletes records that the manifest lacks.
     EvictedBeforeUpload,
     /// The local start is reported to consumers as the log start offset.
@@ -137,24 +137,24 @@ pub enum PlantedBug {
     /// A replica that starts at the tiered end gets no earlier producer state.
     ReplicaNotSeeded,
     /// The leader of a clone, or after an unclean election, does not compare its log with the catalog.
-    UncleanLeaderSkipsOpen,
+    UncleanLeaderSkipsCatalog,
     /// The local cleaner compacts a tiered log.
-    LocalCleanerOn,
+    TieredLogCompactedLocally,
     /// An object is deleted although a clone refers to it.
     CloneReferenceIgnored,
     /// An object is deleted although a restore point refers to it.
-    PointReferenceIgnored,
+    RestorePointReferenceIgnored,
     /// A restore point captures the data logs before the committed consumer offsets.
-    DataCutBeforeOffsets,
+    DataCapturedBeforeOffsets,
     /// While a restore point captures the logs, transaction coordinators hold back their markers but not
     /// their responses.
-    OnlyCommitsPaused,
+    OnlyMarkersPaused,
     /// A cluster continues to delete objects after another was restored from it.
     OldOwnerDeletes,
     /// A leader treats the offsets between an outdated manifest and its local start as deleted.
-    CatalogGapTakenForDeletion,
+    CatalogGapTreatedAsDeleted,
     /// A cluster that was started from a copy of the disks does not check the leases in the bucket.
-    SnapshotDeletes,
+    ClusterCopyIgnoresLeases,
     /// Local retention deletes a segment without verifying its chunks.
     EvictedUnverified,
     /// The schema registry's log accepts a change that was decided on an outdated state.
@@ -164,75 +164,75 @@ pub enum PlantedBug {
 impl PlantedBug {
     pub const ALL: [PlantedBug; 72] = [
         PlantedBug::AckBeforeSync,
-        PlantedBug::CommitWithoutProposed,
+        PlantedBug::HighWatermarkIgnoresPendingIsr,
         PlantedBug::TruncateToHighWatermark,
         PlantedBug::StaleLeaderAccepted,
-        PlantedBug::AlterWithoutCompareAndSet,
-        PlantedBug::JoinAtHighWatermark,
-        PlantedBug::IncarnationNotChecked,
+        PlantedBug::StaleIsrChangeAccepted,
+        PlantedBug::IsrExpandedAtHighWatermark,
+        PlantedBug::BrokerEpochNotChecked,
         PlantedBug::LeaderCountsUnsynced,
         PlantedBug::UncleanElection,
         PlantedBug::AckBeyondMatch,
-        PlantedBug::SyncOfTruncatedCounts,
-        PlantedBug::RefusedProposalForgotten,
+        PlantedBug::StaleSyncAfterTruncation,
+        PlantedBug::RejectedIsrChangeDiscarded,
         PlantedBug::RestartForgetsEpoch,
-        PlantedBug::QuietEpochUnknown,
-        PlantedBug::AnsweredBeforeCommit,
+        PlantedBug::EmptyEpochNotReported,
+        PlantedBug::ProduceAckBeforeCommit,
         PlantedBug::FrameTooLarge,
-        PlantedBug::LeadershipNotLoaded,
+        PlantedBug::CoordinatorNotLoaded,
         PlantedBug::TaskGrantedBeforeRevoked,
         PlantedBug::TaskTwiceInProcess,
         PlantedBug::ShareAckBeforeDurable,
         PlantedBug::ShareWriterNotFenced,
-        PlantedBug::ShareHoleTakenForGap,
+        PlantedBug::ShareUnackedTreatedAsComplete,
         PlantedBug::ShareUpdateNotCumulative,
         PlantedBug::ArchivedBeforeDeadLetter,
         PlantedBug::MarkerBeforePrepare,
         PlantedBug::CompleteBeforeMarkers,
-        PlantedBug::AdmissionNotChecked,
-        PlantedBug::UnreplicatedMarkerCounts,
+        PlantedBug::StaleVerificationAccepted,
+        PlantedBug::LsoPassesUncommittedMarker,
         PlantedBug::TruncationForgetsTransactions,
         PlantedBug::CheckpointForgetsTransactions,
         PlantedBug::AbortedSearchEndsEarly,
         PlantedBug::MarkerCleanedTooEarly,
-        PlantedBug::AbortedKeysCount,
-        PlantedBug::OldCoordinatorObeyed,
+        PlantedBug::AbortedRecordSupersedesKey,
+        PlantedBug::FencedCoordinatorAccepted,
         PlantedBug::TimeoutKeepsEpoch,
-        PlantedBug::RepeatedMarkerRefused,
+        PlantedBug::DuplicateMarkerRejected,
         PlantedBug::PreparedNotResumed,
         PlantedBug::PendingOffsetsVisible,
         PlantedBug::OlderOffsetWins,
         PlantedBug::LoadSkipsMarkers,
         PlantedBug::MarkerNotAwaited,
-        PlantedBug::ZnodeAnsweredBeforeCommit,
-        PlantedBug::AnswerBeforeEvent,
+        PlantedBug::ZnodeResponseBeforeCommit,
+        PlantedBug::ResponseBeforeWatchEvent,
         PlantedBug::SessionsNotRenewed,
         PlantedBug::ExpiredWithoutCommit,
-        PlantedBug::WatchesNotCompared,
-        PlantedBug::NameByChildren,
-        PlantedBug::HalfMulti,
+        PlantedBug::MissedWatchEventsNotSent,
+        PlantedBug::SequenceFromChildCount,
+        PlantedBug::MultiNotAtomic,
         PlantedBug::ChecksumNotVerified,
-        PlantedBug::UnavailableTakenForGap,
+        PlantedBug::UnavailableTreatedAsCompacted,
         PlantedBug::IncompleteStaysEligible,
-        PlantedBug::RestoreUnnoticed,
+        PlantedBug::DiskRollbackNotDetected,
         PlantedBug::HealthIgnoresReplicas,
         PlantedBug::MoveSwitchesBeforeSync,
         PlantedBug::MoveForgetsProducers,
         PlantedBug::UnstableRecordsUploaded,
         PlantedBug::AddedBeforeUploaded,
-        PlantedBug::WriterNotChecked,
+        PlantedBug::CatalogWriterNotFenced,
         PlantedBug::EvictedBeforeUpload,
         PlantedBug::EvictionMovesLogStart,
         PlantedBug::ReplicaNotSeeded,
-        PlantedBug::UncleanLeaderSkipsOpen,
-        PlantedBug::LocalCleanerOn,
+        PlantedBug::UncleanLeaderSkipsCatalog,
+        PlantedBug::TieredLogCompactedLocally,
         PlantedBug::CloneReferenceIgnored,
-        PlantedBug::PointReferenceIgnored,
-        PlantedBug::DataCutBeforeOffsets,
-        PlantedBug::OnlyCommitsPaused,
+        PlantedBug::RestorePointReferenceIgnored,
+        PlantedBug::DataCapturedBeforeOffsets,
+        PlantedBug::OnlyMarkersPaused,
         PlantedBug::OldOwnerDeletes,
-        PlantedBug::CatalogGapTakenForDeletion,
-        PlantedBug::SnapshotDeletes,
+        PlantedBug::CatalogGapTreatedAsDeleted,
+        PlantedBug::ClusterCopyIgnoresLeases,
         PlantedBug::EvictedUnverified,
         PlantedBug::SchemaAppendUnchecked,
     ];
@@ -250,7 +250,7 @@ impl PlantedBug {
     }
 
     pub fn affects_znodes(self) -> bool {
-        (PlantedBug::ZnodeAnsweredBeforeCommit..PlantedBug::ChecksumNotVerified).contains(&self)
+        (PlantedBug::ZnodeResponseBeforeCommit..PlantedBug::ChecksumNotVerified).contains(&self)
     }
 
     /// Whether the bug is in repair, the health check or moves between directories.

@@ -188,7 +188,7 @@ impl PartitionImage {
         if proposal.sender != self.leader {
             return Err(CoordError::FencedLeaderEpoch);
         }
-        if !context.planted.has(PlantedBug::AlterWithoutCompareAndSet) {
+        if !context.planted.has(PlantedBug::StaleIsrChangeAccepted) {
             self.compare_epochs(proposal)?;
         }
         let members: Vec<BrokerId> = proposal.in_sync_replicas.iter().map(|(id, _)| *id).collect();
@@ -203,7 +203,7 @@ impl PartitionImage {
         }
         for (id, broker_epoch) in proposal.in_sync_replicas {
             let is_current = (context.broker_epoch)(*id) == Some(*broker_epoch)
-                || context.planted.has(PlantedBug::IncarnationNotChecked);
+                || context.planted.has(PlantedBug::BrokerEpochNotChecked);
             let joins_damaged = self.damaged_replicas.contains(id) && !self.in_sync_replicas.contains(id);
             if !self.is_available(*id, context) || !is_current || joins_damaged {
                 return Err(CoordError::IneligibleReplica);

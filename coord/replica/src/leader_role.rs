@@ -144,7 +144,7 @@ impl Replica {
         let State::Leader(leader) = &mut self.state else { return };
         let tiered_end = leader.tiered_end;
         let Some(progress) = leader.follower_mut(from) else { return };
-        let checks_incarnation = !self.config.planted.has(PlantedBug::IncarnationNotChecked);
+        let checks_incarnation = !self.config.planted.has(PlantedBug::BrokerEpochNotChecked);
         if reply.leader_epoch != self.leader_epoch
             || checks_incarnation && reply.broker_epoch != progress.broker.broker_epoch
         {
@@ -203,7 +203,7 @@ impl Replica {
         if !is_current || error == AlterPartitionError::Outdated {
             return;
         }
-        if self.config.planted.has(PlantedBug::RefusedProposalForgotten) {
+        if self.config.planted.has(PlantedBug::RejectedIsrChangeDiscarded) {
             leader.isr.pending = None;
             return;
         }
@@ -236,7 +236,7 @@ impl Replica {
         let mut members = leader.isr.committed.clone();
         let is_under_min_isr = members.len() < self.min_insync_replicas;
         let mut additions = Vec::new();
-        let join_offset = match self.config.planted.has(PlantedBug::JoinAtHighWatermark) {
+        let join_offset = match self.config.planted.has(PlantedBug::IsrExpandedAtHighWatermark) {
             true => self.high_watermark,
             false => self.high_watermark.max(leader.epoch_start),
         };
@@ -295,7 +295,7 @@ impl Replica {
             Some(progress) => progress.durable_match.unwrap_or(Offset::ZERO),
             None => local_end,
         };
-        let maximal_end = match planted.has(PlantedBug::CommitWithoutProposed) {
+        let maximal_end = match planted.has(PlantedBug::HighWatermarkIgnoresPendingIsr) {
             true => leader.isr.committed.iter().copied().map(durable_end).min(),
             false => leader.isr.maximal().map(durable_end).min(),
         };
@@ -332,7 +332,7 @@ pub(super) fn update_followers(
                 progress.broker.is_active = replica.is_active;
                 continue;
             }
-            Some(progress) if config.planted.has(PlantedBug::IncarnationNotChecked) => {
+            Some(progress) if config.planted.has(PlantedBug::BrokerEpochNotChecked) => {
                 progress.broker = *replica;
                 continue;
             }

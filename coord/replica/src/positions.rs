@@ -152,7 +152,7 @@ impl LogPositions {
         self.truncations.retain(|(started, _)| *started > generation);
         let truncated_to = self.truncations.iter().map(|(_, to)| *to).min().unwrap_or(self.end);
         let end =
-            if self.planted.has(PlantedBug::SyncOfTruncatedCounts) { end } else { end.min(truncated_to) };
+            if self.planted.has(PlantedBug::StaleSyncAfterTruncation) { end } else { end.min(truncated_to) };
         let advances = end.min(self.end) > self.durable_end;
         self.durable_end = self.durable_end.max(end.min(self.end));
         advances

@@ -91,7 +91,7 @@ impl Catalog {
                 };
             }
             (Command::Update(new, objects), Some(old))
-                if is_valid_successor(&new, old) || self.planted.has(PlantedBug::WriterNotChecked) =>
+                if is_valid_successor(&new, old) || self.planted.has(PlantedBug::CatalogWriterNotFenced) =>
             {
                 (Some(new), (!objects.is_empty()).then(|| garbage(old, objects, Vec::new())))
             }

@@ -263,7 +263,7 @@ impl ZnodeCoordinator {
                 self.packets.entry(client.server).or_default().sent += 1;
                 client.seen_zxid = client.seen_zxid.max(pending.zxid);
             }
-            let is_early = self.settings.planted.has(PlantedBug::ZnodeAnsweredBeforeCommit);
+            let is_early = self.settings.planted.has(PlantedBug::ZnodeResponseBeforeCommit);
             let zxid = if is_early { 0 } else { pending.zxid };
             self.outbox.push_response(pending.connection, zxid, pending.frame, self.now.monotonic);
             if pending.is_last {

@@ -289,7 +289,7 @@ impl ZnodeCoordinator {
             false => (zxid, Output { records, ..Output::default() }),
         };
         self.respond(connection, xid, depends_on, reply);
-        if self.settings.planted.has(PlantedBug::AnswerBeforeEvent) {
+        if self.settings.planted.has(PlantedBug::ResponseBeforeWatchEvent) {
             self.flush_responses();
         }
         output
@@ -313,7 +313,7 @@ impl ZnodeCoordinator {
                     Ok(result) => results.push(result),
                     Err(code) => {
                         // Roll back the whole transaction.
-                        if !context.planted.has(PlantedBug::HalfMulti) {
+                        if !context.planted.has(PlantedBug::MultiNotAtomic) {
                             draft.records.clear();
                         }
                         let failed_index = results.len();
@@ -376,7 +376,8 @@ impl ZnodeCoordinator {
     fn set_watches(&mut self, connection: ConnectionId, since: i64, paths: &[Vec<&str>; 5]) {
         use protocol::zookeeper::EventKind::{ChildrenChanged, Created, DataChanged, Deleted};
         let [data, exist, children, persistent, recursive] = paths;
-        let since = if self.settings.planted.has(PlantedBug::WatchesNotCompared) { i64::MAX } else { since };
+        let since =
+            if self.settings.planted.has(PlantedBug::MissedWatchEventsNotSent) { i64::MAX } else { since };
         // For each list, the kind of its watches and the event that one of them has missed.
         let lists: [(_, _, MissedEventFn); 5] = [
             (data, watches::DATA, |stat, since| {

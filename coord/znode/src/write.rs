@@ -160,7 +160,7 @@ fn create(
     let mut path = path.to_owned();
     if mode.is_sequential() {
         let (child_stats, children) = draft.child_stats(parent);
-        let number = if context.planted.has(PlantedBug::NameByChildren) {
+        let number = if context.planted.has(PlantedBug::SequenceFromChildCount) {
             children as i32
         } else {
             child_stats.creations

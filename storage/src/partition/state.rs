@@ -318,7 +318,7 @@ impl LogFields {
         self.producers.apply(batch);
         let transactions = self.transactions.get_or_insert_default();
         transactions.on_appended(batch, before, self.high_watermark, now_ms);
-        if self.config.planted.has(PlantedBug::UnreplicatedMarkerCounts) {
+        if self.config.planted.has(PlantedBug::LsoPassesUncommittedMarker) {
             transactions.remove_ended();
         }
     }

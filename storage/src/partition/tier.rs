@@ -171,7 +171,7 @@ impl<D: Disk> PartitionLog<D> {
                 last_unclean_epoch > state.leader_epochs.latest().unwrap_or(LeaderEpoch::UNKNOWN);
             state.tier_mut().is_unverified = leadership_epoch.is_some()
                 && has_no_later_record
-                && !state.config.planted.has(PlantedBug::UncleanLeaderSkipsOpen);
+                && !state.config.planted.has(PlantedBug::UncleanLeaderSkipsCatalog);
         }
         self.inner.shared.notify_tiering(&state.config);
     }

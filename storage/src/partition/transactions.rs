@@ -180,7 +180,7 @@ impl Transactions {
         }
     }
 
-    /// Implements [`PlantedBug::UnreplicatedMarkerCounts`](crate::planted::PlantedBug): treats every marker
+    /// Implements [`PlantedBug::LsoPassesUncommittedMarker`](crate::planted::PlantedBug): treats every marker
     /// as replicated.
     pub(crate) fn remove_ended(&mut self) {
         self.unstable.retain(|_, unstable| matches!(unstable, UnstableTransaction::Open { .. }));

@@ -8,11 +8,44 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Instant;
 
 use clap::Parser;
+use coord::planted::PlantedBug;
 
 use super::{Report, Settings, Workload, run};
 
 /// The number of trace lines that are printed for a failing run without `--trace`.
 const SHOWN_LINES: usize = 80;
+
+/// Further names that `--plant` accepts, for compatibility with release 0.3.0.
+const BUG_ALIASES: &[(&str, PlantedBug)] = &[
+    ("CommitWithoutProposed", PlantedBug::HighWatermarkIgnoresPendingIsr),
+    ("AlterWithoutCompareAndSet", PlantedBug::StaleIsrChangeAccepted),
+    ("JoinAtHighWatermark", PlantedBug::IsrExpandedAtHighWatermark),
+    ("IncarnationNotChecked", PlantedBug::BrokerEpochNotChecked),
+    ("SyncOfTruncatedCounts", PlantedBug::StaleSyncAfterTruncation),
+    ("RefusedProposalForgotten", PlantedBug::RejectedIsrChangeDiscarded),
+    ("QuietEpochUnknown", PlantedBug::EmptyEpochNotReported),
+    ("AnsweredBeforeCommit", PlantedBug::ProduceAckBeforeCommit),
+    ("LeadershipNotLoaded", PlantedBug::CoordinatorNotLoaded),
+    ("ShareHoleTakenForGap", PlantedBug::ShareUnackedTreatedAsComplete),
+    ("AdmissionNotChecked", PlantedBug::StaleVerificationAccepted),
+    ("UnreplicatedMarkerCounts", PlantedBug::LsoPassesUncommittedMarker),
+    ("AbortedKeysCount", PlantedBug::AbortedRecordSupersedesKey),
+    ("OldCoordinatorObeyed", PlantedBug::FencedCoordinatorAccepted),
+    ("RepeatedMarkerRefused", PlantedBug::DuplicateMarkerRejected),
+    ("ZnodeAnsweredBeforeCommit", PlantedBug::ZnodeResponseBeforeCommit),
+    ("AnswerBeforeEvent", PlantedBug::ResponseBeforeWatchEvent),
+    ("WatchesNotCompared", PlantedBug::MissedWatchEventsNotSent),
+    ("NameByChildren", PlantedBug::SequenceFromChildCount),
+    ("HalfMulti", PlantedBug::MultiNotAtomic),
+    ("UnavailableTakenForGap", PlantedBug::UnavailableTreatedAsCompacted),
+    ("RestoreUnnoticed", PlantedBug::DiskRollbackNotDetected),
+    ("WriterNotChecked", PlantedBug::CatalogWriterNotFenced),
+    ("UncleanLeaderSkipsOpen", PlantedBug::UncleanLeaderSkipsCatalog),
+    ("LocalCleanerOn", PlantedBug::TieredLogCompactedLocally),
+    ("PointReferenceIgnored", PlantedBug::RestorePointReferenceIgnored),
+    ("DataCutBeforeOffsets", PlantedBug::DataCapturedBeforeOffsets),
+    ("OnlyCommitsPaused", PlantedBug::OnlyMarkersPaused),
+];
 
 /// Simulate a cluster in virtual time with seeded faults, and check that no acknowledged record is lost,
 /// duplicated or reordered.
@@ -48,7 +81,7 @@ pub struct Arguments {
     log: Option<String>,
     /// Disable one protocol rule to verify that the checks detect it.
     #[arg(long, value_name = "BUG", value_parser = parse_bug)]
-    plant: Option<coord::planted::PlantedBug>,
+    plant: Option<PlantedBug>,
 }
 
 fn parse_range(text: &str) -> Result<Range<u64>, String> {
@@ -58,11 +91,11 @@ fn parse_range(text: &str) -> Result<Range<u64>, String> {
     if from < to { Ok(from..to) } else { Err(invalid()) }
 }
 
-fn parse_bug(text: &str) -> Result<coord::planted::PlantedBug, String> {
-    let all = coord::planted::PlantedBug::ALL;
-    let names: Vec<String> = all.iter().map(|bug| format!("{bug:?}")).collect();
-    let found = all.into_iter().zip(&names).find(|(_, name)| name.eq_ignore_ascii_case(text));
-    found.map(|(bug, _)| bug).ok_or_else(|| format!("expected one of: {}", names.join(", ")))
+fn parse_bug(text: &str) -> Result<PlantedBug, String> {
+    let names = PlantedBug::ALL.map(|bug| format!("{bug:?}"));
+    let mut known = names.iter().map(String::as_str).zip(PlantedBug::ALL).chain(BUG_ALIASES.iter().copied());
+    let found = known.find(|(name, _)| name.eq_ignore_ascii_case(text));
+    found.map(|(_, bug)| bug).ok_or_else(|| format!("expected one of: {}", names.join(", ")))
 }
 
 impl Arguments {
@@ -181,4 +214,17 @@ fn print_report(arguments: &Arguments, report: &Report) {
 /// Replaces the partition ids in `text` with `topic-index` names.
 fn with_partition_names(text: &str, report: &Report) -> String {
     report.names.iter().fold(text.to_owned(), |text, (id, name)| text.replace(&id.to_string(), name))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_planted_bug_is_parsed_by_name_or_alias_in_any_case() {
+        for name in ["MultiNotAtomic", "multinotatomic", "HalfMulti", "halfmulti"] {
+            assert_eq!(parse_bug(name), Ok(PlantedBug::MultiNotAtomic));
+        }
+        assert!(parse_bug("Multi").is_err());
+    }
 }

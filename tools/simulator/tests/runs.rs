@@ -144,9 +144,9 @@ mod planted {
     /// - A sync cannot report truncated records as durable, because the engine waits for it before
     ///   truncating.
     const COVERED_BY_REPLICA_MODEL: [PlantedBug; 3] = [
-        PlantedBug::RefusedProposalForgotten,
+        PlantedBug::RejectedIsrChangeDiscarded,
         PlantedBug::RestartForgetsEpoch,
-        PlantedBug::SyncOfTruncatedCounts,
+        PlantedBug::StaleSyncAfterTruncation,
     ];
 
     /// Bugs that several hundred seeds do not trigger, because connections preserve order. A marker overtakes
@@ -154,7 +154,7 @@ mod planted {
     /// coordinator's markers arrive before those of its successor. `broker_engine::transactions::admission`
     /// and `storage/tests/store/transactions.rs` test both.
     const COVERED_BY_OTHER_TESTS: [PlantedBug; 2] =
-        [PlantedBug::AdmissionNotChecked, PlantedBug::OldCoordinatorObeyed];
+        [PlantedBug::StaleVerificationAccepted, PlantedBug::FencedCoordinatorAccepted];
 
     #[test]
     fn replication_bugs_are_detected() {

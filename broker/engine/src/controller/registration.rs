@@ -161,7 +161,7 @@ impl<'a, H: ControllerHost> BrokerCall<'a, H> {
                     });
                     let is_restored = has_data
                         && continues == Some(false)
-                        && !view.planted.has(PlantedBug::RestoreUnnoticed);
+                        && !view.planted.has(PlantedBug::DiskRollbackNotDetected);
                     // A directory that has lost only its metadata log has a new id, but its partitions are
                     // current.
                     let is_intact = has_data && (!has_new_directory || continues == Some(true));

@@ -150,7 +150,7 @@ async fn load<H: CoordinatorHost<C>, C: Coordinator>(
     // has started.
     host.store().all_durable().await.map_err(ReadError::from)?;
     let mut coordinator = host.new_coordinator();
-    let loaded = match host.replicas().planted().has(PlantedBug::LeadershipNotLoaded) {
+    let loaded = match host.replicas().planted().has(PlantedBug::CoordinatorNotLoaded) {
         true => LoadReport::default(),
         false => replay_log(&**host, partition, &mut coordinator).await?,
     };

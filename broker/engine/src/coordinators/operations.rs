@@ -100,7 +100,7 @@ async fn wait_for_reply<H: CoordinatorHost<C>, C: Coordinator>(
         },
     };
     wait_until_committed(&host, appended).await?;
-    if !host.replicas().planted().has(coord::planted::PlantedBug::OnlyCommitsPaused) {
+    if !host.replicas().planted().has(coord::planted::PlantedBug::OnlyMarkersPaused) {
         host.coordinators().wait_until_resumed().await;
     }
     Ok(reply)

@@ -219,7 +219,7 @@ async fn list<H: RemoteHost>(host: &Rc<H>, owner: Option<u64>) -> Option<Listing
     let has_no_points =
         host.remote().settings.point_interval_ms == 0 && points.for_owner(backup.owner).kept.is_empty();
     let (oldest_point, next_point) = match has_no_points
-        || host.replicas().planted().has(PlantedBug::PointReferenceIgnored)
+        || host.replicas().planted().has(PlantedBug::RestorePointReferenceIgnored)
     {
         true => (u64::MAX, 0),
         false => {

@@ -99,7 +99,7 @@ pub(super) async fn check_current<H: RemoteHost>(host: &Rc<H>) -> Result<Vec<u64
     let Some(backup) = host.image().backup().cloned() else { return Ok(Vec::new()) };
     let backup_store = host.remote().backup_store(backup.id)?;
     let mut leases = backup_store.leases(backup.owner).await?;
-    if host.replicas().planted().has(PlantedBug::SnapshotDeletes) {
+    if host.replicas().planted().has(PlantedBug::ClusterCopyIgnoresLeases) {
         leases.retain(|epoch| *epoch <= backup.lease_epoch);
         leases.push(backup.lease_epoch);
     }

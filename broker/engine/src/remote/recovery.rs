@@ -173,7 +173,7 @@ impl<'a, H: RemoteHost> ManifestRebuilder<'a, H> {
 
     async fn run(mut self, is_stored: bool) -> Result<Manifest, TieringError> {
         let (log, original) = (&self.writer.log, self.manifest.clone());
-        if self.host.replicas().planted().has(PlantedBug::CatalogGapTakenForDeletion) {
+        if self.host.replicas().planted().has(PlantedBug::CatalogGapTreatedAsDeleted) {
             self.manifest.raise_log_start(log.local_start_offset());
             return Ok(self.manifest);
         }

@@ -198,7 +198,7 @@ impl<D: Disk> HostedReplica<D> {
     pub fn committed(&self, end: Offset) -> impl Future<Output = CommitOutcome> + use<D> {
         let (sender, receiver) = oneshot::channel();
         let is_committed = self.log.offsets().high_watermark >= end;
-        if is_committed || self.planted.has(PlantedBug::AnsweredBeforeCommit) {
+        if is_committed || self.planted.has(PlantedBug::ProduceAckBeforeCommit) {
             let _ = sender.send(CommitOutcome::Committed);
         } else if matches!(self.role(), Role::Leader { .. }) {
             let mut waiters = self.waiters.borrow_mut();

@@ -51,7 +51,7 @@ pub(super) async fn run<H: ShareHost>(host: Rc<H>, hosted: Rc<HostedSharePartiti
         host.sleep(RETRY_BACKOFF).await;
     };
     let mut core = SharePartition::new(&state.records, hosted.config(&*host), host.now_ms());
-    if host.replicas().planted().has(PlantedBug::ShareHoleTakenForGap) {
+    if host.replicas().planted().has(PlantedBug::ShareUnackedTreatedAsComplete) {
         core.skip(0..state.records.end());
     }
     hosted.core.replace(Some(core));

@@ -89,7 +89,7 @@ impl<H> PendingAdmission<H> {
     /// Returns the final verdict at append time: the coordinator's response, unless the admission was
     /// revoked.
     fn verdict(&self, response: Result<(), AdmissionError>, planted: Planted) -> Result<(), AdmissionError> {
-        match self.is_revoked && !planted.has(PlantedBug::AdmissionNotChecked) {
+        match self.is_revoked && !planted.has(PlantedBug::StaleVerificationAccepted) {
             true => Err(AdmissionError::Retriable),
             false => response,
         }

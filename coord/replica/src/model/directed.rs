@@ -8,7 +8,7 @@ use super::world::{CheckResult, Message, World};
 
 /// The bugs that have a schedule here.
 pub(super) const COVERED_BUGS: [PlantedBug; 2] =
-    [PlantedBug::RefusedProposalForgotten, PlantedBug::RestartForgetsEpoch];
+    [PlantedBug::RejectedIsrChangeDiscarded, PlantedBug::RestartForgetsEpoch];
 
 /// Three nodes that have applied the initial state: node 0 leads and all are in sync.
 fn world(planted: Planted) -> World {

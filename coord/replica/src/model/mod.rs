@@ -60,10 +60,10 @@ fn the_same_seed_gives_the_same_run() {
 
 /// Bugs that need consumers or the engine, which only the simulator has.
 const SIMULATOR_ONLY_BUGS: [PlantedBug; 4] = [
-    PlantedBug::QuietEpochUnknown,
-    PlantedBug::AnsweredBeforeCommit,
+    PlantedBug::EmptyEpochNotReported,
+    PlantedBug::ProduceAckBeforeCommit,
     PlantedBug::FrameTooLarge,
-    PlantedBug::LeadershipNotLoaded,
+    PlantedBug::CoordinatorNotLoaded,
 ];
 
 /// Each bug must be found within a budget of seeds, unless it has a schedule in [`directed`].

@@ -380,7 +380,7 @@ impl<'a, D: Disk> SegmentRewrite<'a, D> {
                         RepairFetch::Records { .. } => range.end,
                     },
                 };
-                match self.log.state.borrow().config.planted.has(PlantedBug::UnavailableTakenForGap) {
+                match self.log.state.borrow().config.planted.has(PlantedBug::UnavailableTreatedAsCompacted) {
                     true => self.outcome.gaps_below = until,
                     false => self.outcome.missing.push(self.remaining.start..until),
                 }

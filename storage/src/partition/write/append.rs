@@ -244,13 +244,13 @@ fn check_txn_marker(
         return Ok(Some(duplicate_outcome(state, (last_offset, last_offset), context.now_ms.0)));
     }
     let planted = state.config.planted;
-    let marker = match planted.has(PlantedBug::OldCoordinatorObeyed) {
+    let marker = match planted.has(PlantedBug::FencedCoordinatorAccepted) {
         true => EndTxnMarker { coordinator_epoch: i32::MAX, ..marker },
         false => marker,
     };
     match check_marker(producer, received, marker, context.transaction_version) {
         MarkerCheck::Append => Ok(None),
-        MarkerCheck::Duplicate { .. } if planted.has(PlantedBug::RepeatedMarkerRefused) => {
+        MarkerCheck::Duplicate { .. } if planted.has(PlantedBug::DuplicateMarkerRejected) => {
             Err(AppendError::InvalidProducerEpoch { producer_id, received, current: received })
         }
         MarkerCheck::Duplicate { offset, timestamp_ms } => {

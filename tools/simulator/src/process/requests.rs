@@ -206,7 +206,7 @@ impl Process {
 
     /// The current leader epoch to pass to the log's epoch lookups, unless a planted bug omits it.
     fn epoch_for_clients(&self, epoch: LeaderEpoch) -> Option<LeaderEpoch> {
-        (!self.settings.planted.has(PlantedBug::QuietEpochUnknown)).then_some(epoch)
+        (!self.settings.planted.has(PlantedBug::EmptyEpochNotReported)).then_some(epoch)
     }
 
     /// Returns the log start offset or the high watermark. A new leader returns the latter only once it is up

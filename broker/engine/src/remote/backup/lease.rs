@@ -92,7 +92,7 @@ pub(super) async fn check<H: RemoteHost>(
     // Release 0.3.0 writes no leases, so also check whether the newest restore point is ahead of this
     // cluster's metadata.
     if let Some(newest) = points.for_owner(backup.owner).kept.last().copied()
-        && !host.replicas().planted().has(PlantedBug::SnapshotDeletes)
+        && !host.replicas().planted().has(PlantedBug::ClusterCopyIgnoresLeases)
     {
         let is_ahead = move |image: &coord::metadata::MetadataImage| {
             image.backup().is_some_and(|known| {

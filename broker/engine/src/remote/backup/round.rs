@@ -181,7 +181,7 @@ async fn cut_logs<H: RemoteHost>(
 ) -> (Report, Report) {
     let pausing = broadcast_step(host, nodes, token, Step::Pause(pause_ms)).await;
     let mut steps = [Step::CutInternal, Step::CutData];
-    if host.replicas().planted().has(PlantedBug::DataCutBeforeOffsets) {
+    if host.replicas().planted().has(PlantedBug::DataCapturedBeforeOffsets) {
         steps.reverse();
     }
     let mut cuts = Report::default();

@@ -81,8 +81,8 @@ pub fn map_keys(
 ) -> Result<Option<Offset>, BadBatch> {
     let mut full_at = None;
     for_each_batch(bytes, |batch| {
-        let is_aborted =
-            aborted_ranges.is_aborted(batch) && !aborted_ranges.planted.has(PlantedBug::AbortedKeysCount);
+        let is_aborted = aborted_ranges.is_aborted(batch)
+            && !aborted_ranges.planted.has(PlantedBug::AbortedRecordSupersedesKey);
         if batch.last_offset() < from.0 || batch.is_control() || is_aborted {
             return Ok(ControlFlow::Continue(()));
         }

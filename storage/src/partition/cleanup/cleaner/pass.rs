@@ -160,7 +160,7 @@ impl LogState {
     /// Whether the local cleaner currently compacts this log.
     pub(crate) fn is_compacted(&self) -> bool {
         let is_local = self.config.tiering.is_none()
-            || self.config.planted.has(crate::planted::PlantedBug::LocalCleanerOn);
+            || self.config.planted.has(crate::planted::PlantedBug::TieredLogCompactedLocally);
         self.config.cleanup_compact
             && is_local
             && self.uncleanable.is_none()
