@@ -423,7 +423,7 @@ fn a_hung_dead_letter_leader_takes_no_memory_from_requests() {
     hung.suspend();
     wait_until(|| member.poll(9, 0) == Ok(vec![]) && broker.metric("broker_share_unfinished_records") == 8.0);
     wait_until(|| {
-        assert!(broker.metric("broker_memory_budget_used_bytes") < f64::from(256 << 10));
+        assert!(broker.metric("broker_memory_used_bytes") < f64::from(256 << 10));
         broker.metric("broker_share_dead_letter_failures_total") > 0.0
     });
 }
