@@ -32,8 +32,8 @@ impl World {
         self.nodes[node].machine.wipe(seed, loses_metadata);
         self.nodes[node].is_wiped = loses_metadata;
         self.nodes[node].has_unreported_damage = !loses_metadata;
-        self.oracle.count("wipes", 1);
-        self.oracle.count("wipes of voters", u64::from(loses_metadata && is_voter(node)));
+        self.oracle.count("disk wipes", 1);
+        self.oracle.count("voter disk wipes", u64::from(loses_metadata && is_voter(node)));
     }
 
     /// Stops a running node to take a backup, or to restore its existing one.
@@ -102,11 +102,11 @@ impl World {
                 self.nodes[node].machine.flip_in_batch(*id, end, &damaged, &mut self.random)
             {
                 self.trace
-                    .note_partition(*id, || format!("broker {node} {id}: a byte flips within {offsets:?}"));
+                    .note_partition(*id, || format!("broker {node} {id}: flipped a bit in {offsets:?}"));
                 damaged.push(offsets);
             }
         }
-        self.oracle.count("flipped bytes", damaged.len() as u64);
+        self.oracle.count("corrupted batches", damaged.len() as u64);
         self.oracle.count("partitions damaged on several replicas", u64::from(damaged.len() > 1));
     }
 

@@ -298,7 +298,7 @@ impl World {
             return;
         }
         self.nodes[node].clock_ahead_ms = ahead_ms;
-        self.oracle.count("jumps of wall clocks", u64::from(ahead_ms != 0));
+        self.oracle.count("wall clock jumps", u64::from(ahead_ms != 0));
         let random = &mut self.clock_random;
         let (next_us, next_ms) = match ahead_ms {
             0 if random.one_in(2) => (random.between(500_000, 20_000_000), 8 * 24 * 3_600_000),

@@ -199,7 +199,7 @@ impl Oracle {
         leader: (BrokerId, i64),
         content: &LogContent,
     ) {
-        self.count("leaderships", 1);
+        self.count("partition leaders elected", 1);
         let history = self.histories.entry(id).or_default();
         let recorded = *history.leaders.entry(epoch).or_insert(leader);
         let missing = history.first_missing_before_epoch(epoch, content).map(|batch| batch.span);
@@ -358,7 +358,7 @@ impl Oracle {
         aborted: &[AbortedTransaction],
     ) {
         self.check_fetch(id, position, batches);
-        self.count("aborted transactions told", aborted.len() as u64);
+        self.count("aborted transactions fetched", aborted.len() as u64);
         if let Err(text) = self.transactions.check_delivery(id, batches, aborted) {
             self.fail(Some(id), format!("fetch at {position}: {text}"));
         }
@@ -406,7 +406,7 @@ impl Oracle {
     pub(crate) fn on_delete_requested(&mut self, id: TopicIdPartition, before: Offset) {
         let requested_start = &mut self.histories.entry(id).or_default().requested_start;
         *requested_start = before.max(*requested_start);
-        self.count("deletions of records", 1);
+        self.count("record deletions requested", 1);
     }
 
     /// Records the acknowledged deletion of the records below `before`.
@@ -414,7 +414,7 @@ impl Oracle {
         let start = &mut self.histories.entry(id).or_default().acknowledged_start;
         *start = before.max(*start);
         self.pending_checks.insert(id, Offset::ZERO);
-        self.count("deletions acknowledged", 1);
+        self.count("record deletions acknowledged", 1);
     }
 
     /// Checks that a replica's log start offset has not passed the requested deletions, unless the partition

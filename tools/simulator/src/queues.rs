@@ -103,7 +103,7 @@ impl Deliveries {
                 return Err("is redelivered during its lock or its backoff");
             }
         }
-        record.locks.insert((token, count), lock).map_or(Ok(()), |_| Err("has two holders"))
+        record.locks.insert((token, count), lock).map_or(Ok(()), |_| Err("is acquired twice"))
     }
 }
 
@@ -152,7 +152,7 @@ impl Oracle {
             }
             ShareEvent::Confirmed { id, epoch, offsets } => {
                 for offset in offsets {
-                    self.count("accepts confirmed", 1);
+                    self.count("share accepts confirmed", 1);
                     let record = self.queues.records.entry((id, offset)).or_default();
                     record.confirmed.get_or_insert((epoch, self.now_us));
                     if record.locks.values().any(|lock| lock.epoch > epoch) {

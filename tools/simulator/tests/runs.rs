@@ -60,14 +60,18 @@ fn runs_violate_no_invariant_and_cover_their_workloads() {
         );
         report.counts.into_iter().for_each(|(counter, count)| *totals.entry(counter).or_insert(0) += count);
     }
-    for counter in
-        ["leaderships", "crashes", "active controllers", "coordinators loaded", "offsets looked at"]
-    {
+    for counter in [
+        "partition leaders elected",
+        "crashes",
+        "controller activations",
+        "group coordinators loaded",
+        "offsets fetched",
+    ] {
         assert!(totals.get(counter).copied().unwrap_or(0) >= SEEDS, "{counter}: {totals:?}");
     }
     let required = [
-        "deletions of records",
-        "assignments",
+        "record deletions requested",
+        "consumer group assignments",
         "positions validated",
         "classic assignments",
         "assignments with standby tasks",
@@ -75,20 +79,20 @@ fn runs_violate_no_invariant_and_cover_their_workloads() {
         "reads from disk",
         "journal bypasses seen",
         "retained files seen",
-        "jumps of wall clocks",
-        "aborted transactions told",
+        "wall clock jumps",
+        "aborted transactions fetched",
         "compactions",
-        "crashes of transactors",
+        "transactional producer crashes",
         "transactional producers fenced",
         "transactions aborted",
         "transactions committed",
-        "accepts confirmed",
+        "share accepts confirmed",
         "dead letters",
         "records redelivered",
-        "events of watches",
-        "locks held",
-        "sessions ended",
-        "flipped bytes",
+        "watch events",
+        "znode locks acquired",
+        "znode sessions ended",
+        "corrupted batches",
         "damaged data directories",
         "repaired nodes",
         "replicas copied to another directory",
@@ -127,7 +131,7 @@ fn tiered_runs_replay_and_end_in_a_restore() {
 fn a_tiered_run_boots_a_copy_of_its_cluster() {
     let workload = Some(Workload::Tiering);
     let tiered = |seed| run(seed, Settings { workload, steps: Settings::default().steps, ..settings(seed) });
-    let report = (0..500).map(tiered).find(|report| report.counts.get("snapshots started") > Some(&0));
+    let report = (0..500).map(tiered).find(|report| report.counts.get("cluster copies started") > Some(&0));
     assert_eq!(report.map(|report| report.violation), Some(None));
 }
 

@@ -201,7 +201,7 @@ impl ClassicMember {
     }
 
     fn reset_member_id(&mut self, env: &mut ClientEnv<'_>) {
-        env.oracle.count("lives of members", 1);
+        env.oracle.count("member id resets", 1);
         self.member_id.clear();
         self.revoke_all(env);
     }

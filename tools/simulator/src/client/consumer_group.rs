@@ -155,7 +155,7 @@ impl ConsumerGroupMember {
     }
 
     fn reset_member_id(&mut self, env: &mut ClientEnv<'_>) {
-        env.oracle.count("lives of members", 1);
+        env.oracle.count("member id resets", 1);
         self.incarnation += 1;
         self.base.in_flight.clear();
         self.revoke_all(env);
@@ -214,7 +214,7 @@ impl ConsumerGroupMember {
         self.last_heartbeat_us = sent.sent_us;
         self.needs_full_heartbeat = false;
         if let Some(assignment) = assignment {
-            env.oracle.count("assignments", 1);
+            env.oracle.count("consumer group assignments", 1);
             self.assignment = Some(assignment.iter().copied().collect());
         }
     }

@@ -138,7 +138,7 @@ impl Ownership {
     pub(crate) fn pending_work(&self, metadata: &ClusterMetadata, oracle: &Oracle) -> Option<String> {
         let (owned, total) = (oracle.owned_partitions(self.group), metadata.data_partitions().count());
         (owned != total)
-            .then(|| format!("of {total} partitions {owned} have an owner in the group {}", self.group))
+            .then(|| format!("{owned} of {total} partitions have an owner in group {}", self.group))
     }
 
     /// Reports the outcome of an offset request to the oracle. Returns whether the request succeeded.

@@ -104,11 +104,11 @@ impl OffsetCommitter {
     }
 
     fn check(&mut self, found: i64, env: &mut ClientEnv<'_>) {
-        env.oracle.count("offsets looked at", 1);
+        env.oracle.count("offsets fetched", 1);
         self.has_final_fetch |= env.is_ending;
         if found != self.committed && !self.indeterminate.contains(&found) {
             let text = format!(
-                "group-{} finds offset {found}; {} was acknowledged last, {:?} are indeterminate",
+                "group-{} fetches offset {found}; {} was acknowledged last, {:?} are indeterminate",
                 self.number, self.committed, self.indeterminate
             );
             env.oracle.fail(None, text);

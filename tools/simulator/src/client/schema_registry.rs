@@ -66,7 +66,7 @@ impl SchemaRegistryClient {
         }
         if response.is_appended {
             (self.current_as_of_us, self.has_final_write) = (sent_us, was_ending);
-            env.oracle.count("changes of schemas", 1);
+            env.oracle.count("schema log appends", 1);
         }
         let checked = match self.replica.apply(response) {
             Ok(false) => return,

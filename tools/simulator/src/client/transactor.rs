@@ -60,7 +60,7 @@ impl Transactor {
         self.instances.retain(|instance| !instance.is_terminated());
         let is_replaced = !env.is_ending && env.random.one_in(80);
         if is_replaced && env.random.one_in(2) {
-            env.oracle.count("crashes of transactors", u64::from(self.instances.pop().is_some()));
+            env.oracle.count("transactional producer crashes", u64::from(self.instances.pop().is_some()));
         }
         if self.instances.is_empty() || is_replaced {
             self.start();

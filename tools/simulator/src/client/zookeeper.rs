@@ -228,7 +228,7 @@ impl ZooKeeperClient {
             let event = Event::read(&mut frame).expect(WELL_FORMED);
             env.trace
                 .note(|| format!("session {} receives an event at {}: {event:?}", session.id, header.zxid));
-            env.oracle.count("events of watches", 1);
+            env.oracle.count("watch events", 1);
             session.lock.on_event(&event);
             return session.watches.on_event(&event, header.zxid, &env.oracle.znodes);
         }
@@ -256,7 +256,7 @@ impl ZooKeeperClient {
         if env.oracle.znodes.is_alive(self.session.id) {
             return Err("reported as expired while still alive".to_owned());
         }
-        env.oracle.count("sessions ended", 1);
+        env.oracle.count("znode sessions ended", 1);
         self.session = Session::default();
         self.disconnect(env);
         Ok(())
@@ -296,7 +296,7 @@ impl Session {
             },
         };
         env.trace.note(|| format!("{exchange:?}"));
-        env.oracle.count("answers about znodes", 1);
+        env.oracle.count("znode responses", 1);
         env.oracle.znodes.check_response(&exchange)?;
         self.watches.on_reply(&exchange, &env.oracle.znodes)?;
         self.lock.on_reply(&exchange, env)

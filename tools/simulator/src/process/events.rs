@@ -33,7 +33,7 @@ impl Process {
                 }
             }
             Event::ControllerActivated => {
-                env.oracle.count("active controllers", 1);
+                env.oracle.count("controller activations", 1);
                 env.trace.note(|| format!("broker {} is the active controller", self.id));
             }
             Event::EntryCommitted(entry) => {
@@ -67,7 +67,7 @@ impl Process {
                 if let Some((start, log)) = restart_at.zip(env.machine.log(id)) {
                     env.oracle.check_seeded_producers(&log, start);
                 }
-                env.oracle.count("restarts of a log", u64::from(restart_at.is_some()));
+                env.oracle.count("full truncations", u64::from(restart_at.is_some()));
                 env.oracle.count("truncations", u64::from(truncate_to.is_some()));
             }
             Event::Failed(reason) => {

@@ -164,7 +164,7 @@ impl Process {
         let context = AppendContext { leader_epoch, now_ms, origin: Origin::Client, transaction_version: 0 };
         let appended = replicas::append(&shard, &replica, batch, &validated, context, true);
         let appended = appended.map_err(|error| error.code())?;
-        env.oracle.count("repetitions recognised", u64::from(appended.duplicate));
+        env.oracle.count("duplicate batches detected", u64::from(appended.duplicate));
         let committed = replica.committed(appended.last_offset.next());
         let host = Rc::clone(&shard);
         shard.spawn(Box::pin(async move {

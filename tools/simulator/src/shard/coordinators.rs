@@ -131,7 +131,7 @@ impl CoordinatorHost<GroupCoordinator> for Shard {
     }
 
     fn on_loaded(&self, partitions: &[Rc<Partition<Shard, GroupCoordinator>>], _: &LoadReport) {
-        self.report_loaded(partitions, "coordinators loaded");
+        self.report_loaded(partitions, "group coordinators loaded");
     }
 
     fn now(&self) -> Now {

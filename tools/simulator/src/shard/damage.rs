@@ -69,7 +69,7 @@ pub(super) fn damage_file(disk: &SimDisk, is_relied_on: bool, random: &mut Rando
         3 | 4 if !has_extension(path, "log") => {
             let position = random.below(used);
             disk.corrupt(path, position, 1 << random.below(8));
-            format!("flipped byte {position} of {}", path.display())
+            format!("flipped a bit in byte {position} of {}", path.display())
         }
         _ => {
             let length = random.below(used);

@@ -91,7 +91,7 @@ impl CoordinatorHost<ZnodeCoordinator> for Shard {
     fn count_appended(&self, _: &[ZnodeRecord]) {}
 
     fn on_loaded(&self, partitions: &[Rc<Partition<Shard, ZnodeCoordinator>>], _: &LoadReport) {
-        self.report_loaded(partitions, "trees of znodes loaded");
+        self.report_loaded(partitions, "znode trees loaded");
     }
 
     fn now(&self) -> Now {

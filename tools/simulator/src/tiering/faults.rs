@@ -84,7 +84,7 @@ impl World {
                 copy.started_us = Some(now_us);
                 copy.world.restart_without_clients(now_us);
                 self.trace.note(|| "a copy of the cluster boots".to_owned());
-                self.oracle.count("snapshots started", 1);
+                self.oracle.count("cluster copies started", 1);
             }
             _ => {}
         }

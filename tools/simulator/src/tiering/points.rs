@@ -148,8 +148,11 @@ async fn check(oracle: &Oracle, store: BackupStore<'_>, id: RestorePointId) -> C
         .topics()
         .filter(|topic| topic.is_tiered() || *topic.name == *OFFSETS_TOPIC && !oracle.checks_only_bucket)
     {
-        let origin =
-            if topic.name.starts_with(CLONE_PREFIX) { image.topic("t0").ok_or("no source")? } else { topic };
+        let origin = if topic.name.starts_with(CLONE_PREFIX) {
+            image.topic("t0").ok_or("no source topic")?
+        } else {
+            topic
+        };
         for id in topic.indexed_partitions().map(|(index, _)| TopicIdPartition::new(topic.id, index)) {
             if point.missed.contains(&id) && !logs.contains_key(&id) {
                 continue;
@@ -252,10 +255,12 @@ fn compare(
         table.into_values().flatten().collect::<Vec<_>>()
     };
     match is_compacted {
-        true if table(expected) != table(&found) => {
-            Err(format!("the keys have their values at {:?} instead of {:?}", table(&found), table(expected))
-                .into())
-        }
+        true if table(expected) != table(&found) => Err(format!(
+            "the latest values are at offsets {:?} instead of {:?}",
+            table(&found),
+            table(expected)
+        )
+        .into()),
         false if expected != found => Err(format!(
             "the {} saved batches differ from the {} committed batches",
             found.len(),

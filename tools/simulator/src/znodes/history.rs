@@ -134,7 +134,7 @@ impl ZnodeHistory {
         let mut model = before.clone();
         let expected = model.execute(&exchange.request, exchange.session, exchange.zxid);
         if expected != exchange.reply.clone().map(without_times) {
-            return Err(format!("{expected:?} is expected of {exchange:?}"));
+            return Err(format!("expected {expected:?} in {exchange:?}"));
         }
         let written_data = exchange.request_data();
         let has_partial_write =

@@ -257,7 +257,7 @@ impl Instance {
         }
         match (step, response) {
             (Step::InitProducerId(_), Response::Producer(Ok(producer))) => {
-                env.oracle.count("transactional producers", 1);
+                env.oracle.count("transactional producers initialized", 1);
                 env.oracle.transactions.on_initialized(self.config.number, *producer);
                 self.producer = Some(*producer);
                 self.sequences.clear();

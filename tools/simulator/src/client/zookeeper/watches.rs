@@ -44,7 +44,7 @@ impl Watches {
     pub(super) fn on_reply(&mut self, exchange: &Exchange<'_>, history: &ZnodeHistory) -> Result<(), String> {
         for ((path, kind), last_seen) in &self.0 {
             if kind.last_change(path, exchange.zxid, history)? != *last_seen {
-                return Err(format!("no event about {kind:?} of {path} comes before {exchange:?}"));
+                return Err(format!("the {kind:?} watch on {path} did not fire before {exchange:?}"));
             }
         }
         let (path, kind) = match (&exchange.request, &exchange.reply) {
@@ -71,7 +71,7 @@ impl Watches {
         if last_seen.is_none_or(|last_seen| last_seen == current)
             || current.is_none() != (event.kind == EventKind::Deleted)
         {
-            return Err(format!("{event:?} at {zxid}, where {last_seen:?} has become {current:?}"));
+            return Err(format!("unexpected {event:?} at {zxid}: last seen {last_seen:?}, now {current:?}"));
         }
         Ok(())
     }

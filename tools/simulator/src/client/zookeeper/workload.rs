@@ -104,7 +104,7 @@ impl LockState {
                 *self = match first.filter(|name| name.starts_with(&own_prefix)) {
                     Some(name) => {
                         let node = format!("{LOCK}/{name}");
-                        env.oracle.count("locks held", 1);
+                        env.oracle.count("znode locks acquired", 1);
                         env.oracle.znodes.on_lock_acquired(&node, exchange.zxid)?;
                         LockState::Unlock(node)
                     }
