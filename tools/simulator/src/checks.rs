@@ -11,20 +11,20 @@ use super::world::World;
 impl World {
     /// Checks that every electable replica has all committed records on disk. Only changed partitions are
     /// checked.
-    pub(super) fn check_candidates(&mut self) {
+    pub(super) fn check_electable_replicas(&mut self) {
         if self.oracle.pending_checks.is_empty() || self.awaits_restore() {
             return;
         }
         self.update_exemptions();
         for (id, from) in std::mem::take(&mut self.oracle.pending_checks) {
-            if let Some((broker, text)) = self.incomplete_candidate(id, from) {
+            if let Some((broker, text)) = self.incomplete_electable_replica(id, from) {
                 self.oracle.fail(Some(id), format!("broker {broker} may be elected and lacks {text}"));
             }
         }
     }
 
-    /// Ends a node's exemption from `check_candidates`: for a wiped node once it has registered, and for a
-    /// damaged node once it is unfenced.
+    /// Ends a node's exemption from `check_electable_replicas`: for a wiped node once it has registered, and
+    /// for a damaged node once it is unfenced.
     fn update_exemptions(&mut self) {
         for node in 0..self.nodes.len() {
             self.nodes[node].is_wiped &= !self.is_registered(node);
@@ -105,7 +105,7 @@ impl World {
         })
     }
 
-    fn incomplete_candidate(&self, id: TopicIdPartition, from: Offset) -> Option<(BrokerId, String)> {
+    fn incomplete_electable_replica(&self, id: TopicIdPartition, from: Offset) -> Option<(BrokerId, String)> {
         let history = self.oracle.history(id)?;
         let topic = self.oracle.committed_image.topic_by_id(id.topic_id)?;
         let partition = topic.partition(id.partition)?;

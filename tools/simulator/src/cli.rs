@@ -13,7 +13,7 @@ use coord::planted::PlantedBug;
 use super::{Report, Settings, Workload, run};
 
 /// The number of trace lines that are printed for a failing run without `--trace`.
-const SHOWN_LINES: usize = 80;
+const TRACE_TAIL_LINES: usize = 80;
 
 /// Further names that `--plant` accepts, for compatibility with release 0.3.0.
 const BUG_ALIASES: &[(&str, PlantedBug)] = &[
@@ -201,7 +201,7 @@ fn print_report(arguments: &Arguments, report: &Report) {
     let Some(violation) = &report.violation else { return };
     if !arguments.trace {
         let rerun = run(report.seed, arguments.settings(report.seed, true));
-        for line in rerun.trace.tail(violation.partition, SHOWN_LINES) {
+        for line in rerun.trace.tail(violation.partition, TRACE_TAIL_LINES) {
             println!("{}", with_partition_names(&line.to_string(), report));
         }
     }

@@ -58,7 +58,7 @@ impl World {
     }
 
     pub(super) fn tamper(&mut self, node: usize, tampering: Tampering) {
-        if !self.is_ending && self.nodes[node].process.is_none() && self.may_lose_logs(node) {
+        if !self.faults_ended && self.nodes[node].process.is_none() && self.may_lose_logs(node) {
             match tampering {
                 Tampering::DamageFiles => self.damage_files(node),
                 Tampering::Restore { term, last_index: last } if self.may_roll_back(node, term, last) => {
@@ -86,7 +86,7 @@ impl World {
 
     /// Flips a bit of a committed batch on one electable replica or, with `on_all`, of a different batch on
     /// each.
-    pub(super) fn flip_bytes(&mut self, on_all: bool) {
+    pub(super) fn corrupt_batches(&mut self, on_all: bool) {
         let partitions: Vec<_> = self.partitions().map(|(id, state)| (id, state.clone())).collect();
         let Some((id, state)) = self.random.pick(&partitions) else { return };
         let mut nodes: Vec<usize> = complete_replicas(state).collect();

@@ -108,7 +108,7 @@ pub(crate) enum Fault {
 impl World {
     /// Schedules the next fault, and injects a random one if the profile allows its kind.
     pub(super) fn next_fault(&mut self) {
-        if self.is_ending {
+        if self.faults_ended {
             return;
         }
         let interval_us = self.profile.fault_interval_us;
@@ -158,7 +158,7 @@ impl World {
                 self.inject(Fault::FailDisk(node, op, after));
             }
             17..=18 => self.stop_and_tamper(node, Tampering::DamageFiles),
-            19..=20 => self.flip_bytes(kind == 20),
+            19..=20 => self.corrupt_batches(kind == 20),
             // Only two nodes are used, so that a backup is soon followed by its restore.
             21..=23 => self.back_up_or_restore(if node < 3 { 1 } else { 3 }),
             24..=26 => self.inject(Fault::MoveReplica(node)),
@@ -225,7 +225,7 @@ impl World {
 
     /// Occasionally crashes a leader when an EndTxn is sent, so that the resulting writes may be lost.
     pub(super) fn disrupt_end_txn(&mut self) {
-        if self.is_ending || !self.profile.allows(15) || !self.random.one_in(16) {
+        if self.faults_ended || !self.profile.allows(15) || !self.random.one_in(16) {
             return;
         }
         let topics = self.oracle.committed_image.topics();
@@ -294,7 +294,7 @@ impl World {
     /// Sets a node's wall clock and schedules its next jump. A wrong clock is corrected within seconds. A
     /// correct one later jumps 8 days ahead or up to 15 minutes back.
     fn set_clock(&mut self, node: usize, ahead_ms: i64) {
-        if self.is_ending {
+        if self.faults_ended {
             return;
         }
         self.nodes[node].clock_ahead_ms = ahead_ms;
@@ -317,7 +317,7 @@ impl World {
 
     /// Ends all faults and starts the stopped nodes.
     pub(super) fn heal(&mut self) {
-        self.is_ending = true;
+        self.faults_ended = true;
         self.network.unblock_all();
         self.bucket.iter().for_each(|bucket| bucket.borrow_mut().is_reliable = true);
         self.trace.note(|| "all faults end".to_owned());

@@ -28,14 +28,14 @@ pub(crate) enum Request {
 /// An action of a share partition's leader, for the oracle to check.
 #[derive(Debug)]
 pub(crate) enum ShareEvent {
-    /// The records were locked between `began_us` and now.
+    /// The records were locked between `acquired_us` and now.
     Delivered {
         id: TopicIdPartition,
         epoch: LeaderEpoch,
         token: i64,
         member: usize,
         acquired: Vec<AcquiredRange>,
-        began_us: u64,
+        acquired_us: u64,
     },
     Acknowledging {
         id: TopicIdPartition,
@@ -56,7 +56,7 @@ pub(crate) enum ShareEvent {
 struct Lock {
     epoch: LeaderEpoch,
     member: usize,
-    began_us: u64,
+    acquired_us: u64,
 }
 
 #[derive(Debug, Default)]
@@ -91,15 +91,16 @@ impl Deliveries {
         now_us: u64,
     ) -> Result<(), &'static str> {
         let record = self.records.entry(key).or_default();
-        if record.confirmed.is_some_and(|confirmed| confirmed < (lock.epoch, lock.began_us)) {
+        if record.confirmed.is_some_and(|confirmed| confirmed < (lock.epoch, lock.acquired_us)) {
             return Err("is delivered after a confirmed accept");
         }
-        if let Some(&Lock { member, began_us, .. }) = record.locks.get(&(token, count - 1)) {
+        if let Some(&Lock { member, acquired_us, .. }) = record.locks.get(&(token, count - 1)) {
             let ends = [&record.releases, &self.disconnects]
                 .into_iter()
-                .filter_map(|ends| ends.range((member, began_us)..(member, u64::MAX)).next());
-            let free_us = ends.map(|(_, at_us)| *at_us).fold(began_us + at_least_us(LOCK_MS), u64::min);
-            if now_us < free_us + at_least_us(BACKOFF_MS) {
+                .filter_map(|ends| ends.range((member, acquired_us)..(member, u64::MAX)).next());
+            let unlocked_us =
+                ends.map(|(_, at_us)| *at_us).fold(acquired_us + at_least_us(LOCK_MS), u64::min);
+            if now_us < unlocked_us + at_least_us(BACKOFF_MS) {
                 return Err("is redelivered during its lock or its backoff");
             }
         }
@@ -122,7 +123,7 @@ impl Oracle {
     /// Checks and records an action of a leader.
     pub(crate) fn on_share_event(&mut self, event: ShareEvent) {
         match event {
-            ShareEvent::Delivered { id, epoch, token, member, acquired, began_us } => {
+            ShareEvent::Delivered { id, epoch, token, member, acquired, acquired_us } => {
                 for (offset, count) in acquired
                     .into_iter()
                     .flat_map(|range| range.offsets.map(move |offset| (offset, range.deliveries)))
@@ -133,7 +134,7 @@ impl Oracle {
                             true => self.queues.deliver(
                                 (id, offset),
                                 (token, count),
-                                Lock { epoch, member, began_us },
+                                Lock { epoch, member, acquired_us },
                                 self.now_us,
                             ),
                             false => Err("is delivered, but is not a committed record"),
@@ -170,7 +171,7 @@ impl Oracle {
             Some(TopicIdPartition::new(self.committed_image.topic(name)?.id, PartitionId(index)))
         };
         let Some(dead_letter_log) = partition(DEAD_LETTER_TOPIC, 0) else { return };
-        let mut dead = BTreeSet::new();
+        let mut dead_lettered = BTreeSet::new();
         for batch in self.history(dead_letter_log).into_iter().flat_map(|history| &history.committed) {
             let batch = batch.view();
             for record in
@@ -181,7 +182,7 @@ impl Oracle {
                     .headers
                     .filter(|header| header.key.starts_with(b"__dlq"))
                     .take(3);
-                dead.insert(
+                dead_lettered.insert(
                     origin
                         .map(|header| String::from_utf8_lossy(header.value.unwrap_or_default()))
                         .collect::<Vec<_>>()
@@ -194,7 +195,7 @@ impl Oracle {
             let history = self.history(id)?;
             let has_ended = |offset| {
                 self.queues.records.get(&(id, offset)).is_some_and(|record| record.is_accepted)
-                    || dead.contains(&format!("{name} {index} {offset}"))
+                    || dead_lettered.contains(&format!("{name} {index} {offset}"))
             };
             Some((
                 id,
@@ -202,7 +203,7 @@ impl Oracle {
                     .find(|offset| !has_ended(*offset) && is_deliverable(history, *offset))?,
             ))
         });
-        self.count("dead letters", dead.len() as u64);
+        self.count("dead letters", dead_lettered.len() as u64);
         if let Some((id, offset)) = lost {
             self.fail(
                 Some(id),

@@ -89,7 +89,7 @@ pub(crate) struct World {
     pub(super) trace: Trace,
     pub(super) profile: Profile,
     /// Set once the faults have ended. Clients then start no new work.
-    pub(super) is_ending: bool,
+    pub(super) faults_ended: bool,
     /// Whether another cluster has been restored from this one. The chunks are that cluster's only copy of
     /// the records.
     pub(super) has_successor: bool,
@@ -156,7 +156,7 @@ impl World {
             oracle: Oracle::new(),
             trace: Trace::new(settings.is_tracing),
             profile,
-            is_ending: false,
+            faults_ended: false,
             has_successor: false,
             held_down: None,
             events_done: 0,
@@ -273,7 +273,7 @@ impl World {
         self.check_bucket();
         self.advance_restore();
         self.advance_cluster_copy();
-        self.check_candidates();
+        self.check_electable_replicas();
     }
 
     /// Suspends a process until `until_us`.
@@ -571,7 +571,7 @@ impl World {
             delayed_requests: &mut delayed_requests,
             connections: &connections,
             brokers: self.settings.brokers,
-            is_ending: self.is_ending,
+            faults_ended: self.faults_ended,
         };
         let result = f(&mut self.clients[index], &mut env);
         let ends_transaction = requests.iter().any(|(.., request)| request.ends_transaction());
@@ -634,7 +634,7 @@ mod tests {
         let is_unfenced = |world: &World| world.oracle.committed_image.is_active(world.nodes[OBSERVER].id);
         for seed in 0..8 {
             let mut world = World::new(seed, Settings { brokers: 4, ..Settings::default() });
-            world.is_ending = true;
+            world.faults_ended = true;
             world.start(OBSERVER);
             let run_until = |condition: &dyn Fn(&World) -> bool, world: &mut World| {
                 while !condition(world) {

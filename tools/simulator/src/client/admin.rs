@@ -69,7 +69,7 @@ impl Admin {
             }
             return env.now_us + 100_000;
         }
-        let Some(interval_us) = self.interval_us.filter(|_| !env.is_ending) else {
+        let Some(interval_us) = self.interval_us.filter(|_| !env.faults_ended) else {
             return env.now_us + 500_000;
         };
         self.base.needs_metadata = true;

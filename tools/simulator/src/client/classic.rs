@@ -94,12 +94,12 @@ impl ClassicMember {
     /// Abandons requests that have timed out or whose connection has broken. Occasionally abandons a
     /// JoinGroup or SyncGroup early.
     fn abandon_requests(&mut self, env: &mut ClientEnv<'_>) {
-        let (now_us, is_ending) = (env.now_us, env.is_ending);
-        let abandons_early = !is_ending && env.random.one_in(200);
+        let (now_us, faults_ended) = (env.now_us, env.faults_ended);
+        let abandons_early = !faults_ended && env.random.one_in(200);
         let lost = self.base.abandon_if(|sent_us, sent| {
             let (broker, connection) = sent.to;
             let is_timed_out = match sent.kind.waits_for_others() {
-                true => !is_ending && (abandons_early || now_us > sent_us + JOIN_TIMEOUT_US),
+                true => !faults_ended && (abandons_early || now_us > sent_us + JOIN_TIMEOUT_US),
                 false => now_us > sent_us + settings::REQUEST_TIMEOUT_US,
             };
             is_timed_out || connection.is_none() || env.connection(broker) != connection
@@ -119,7 +119,7 @@ impl ClassicMember {
     }
 
     fn advance(&mut self, env: &mut ClientEnv<'_>) {
-        if !env.is_ending && env.random.one_in(300) {
+        if !env.faults_ended && env.random.one_in(300) {
             return self.restart(env);
         }
         if self.is_session_confirmed

@@ -33,15 +33,15 @@ pub(crate) struct Consumer {
     base: ClientBase<RequestContext>,
     positions: BTreeMap<TopicIdPartition, Position>,
     /// The equivalent of `auto.offset.reset`.
-    reset: OffsetSpec,
+    auto_offset_reset: OffsetSpec,
     interval_us: u64,
 }
 
 impl Consumer {
     /// Creates a consumer that polls about every `interval_us`. With `OffsetSpec::Latest`, it occasionally
     /// resets its positions.
-    pub(crate) fn new(reset: OffsetSpec, interval_us: u64) -> Self {
-        Consumer { base: ClientBase::default(), positions: BTreeMap::new(), reset, interval_us }
+    pub(crate) fn new(auto_offset_reset: OffsetSpec, interval_us: u64) -> Self {
+        Consumer { base: ClientBase::default(), positions: BTreeMap::new(), auto_offset_reset, interval_us }
     }
 
     pub(super) fn tick(&mut self, env: &mut ClientEnv<'_>) -> u64 {
@@ -49,7 +49,7 @@ impl Consumer {
         if !self.base.take_timed_out(env.now_us).is_empty() {
             self.base.needs_metadata = true;
         }
-        if self.reset == OffsetSpec::Latest && !env.is_ending && env.random.one_in(20) {
+        if self.auto_offset_reset == OffsetSpec::Latest && !env.faults_ended && env.random.one_in(20) {
             self.base.in_flight.clear();
             self.positions.clear();
         }
@@ -65,7 +65,7 @@ impl Consumer {
     fn send_next(&mut self, partition: &PartitionMetadata, env: &mut ClientEnv<'_>) {
         let (id, leader_epoch) = (partition.id, partition.leader_epoch);
         let (broker, request) = match self.positions.get(&id) {
-            None => (Some(partition.leader), Request::ListOffset(id, self.reset, leader_epoch)),
+            None => (Some(partition.leader), Request::ListOffset(id, self.auto_offset_reset, leader_epoch)),
             Some(Position { epoch, validated_in, .. })
                 if *epoch != LeaderEpoch::UNKNOWN && *validated_in < leader_epoch =>
             {
@@ -88,7 +88,10 @@ impl Consumer {
         if let Response::OffsetListed(Ok((offset, epoch))) = response {
             let position = Position { offset: *offset, epoch: *epoch, validated_in: LeaderEpoch::UNKNOWN };
             self.positions.insert(id, position);
-            if self.reset == OffsetSpec::Earliest && *offset > Offset::ZERO && env.oracle.is_tiered(id) {
+            if self.auto_offset_reset == OffsetSpec::Earliest
+                && *offset > Offset::ZERO
+                && env.oracle.is_tiered(id)
+            {
                 env.oracle.check_out_of_range(id, Offset::ZERO, *offset);
             }
             return;

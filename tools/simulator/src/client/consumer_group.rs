@@ -80,7 +80,7 @@ impl ConsumerGroupMember {
     }
 
     fn advance(&mut self, env: &mut ClientEnv<'_>) {
-        if !env.is_ending && self.member_epoch > 0 && env.random.one_in(300) {
+        if !env.faults_ended && self.member_epoch > 0 && env.random.one_in(300) {
             return self.restart(env);
         }
         if env.random.one_in(3)

@@ -126,7 +126,7 @@ impl Ownership {
             topic,
             partition: id.partition.0,
         };
-        if env.is_ending || env.random.one_in(3) {
+        if env.faults_ended || env.random.one_in(3) {
             return Some((OffsetOperation::Fetch(id), Request::FetchOffset(key)));
         }
         let offset = env.oracle.offset_to_commit(self.group, id);

@@ -58,7 +58,7 @@ pub(crate) struct ClientEnv<'a> {
     /// The number of brokers, for bootstrapping.
     pub brokers: i32,
     /// Whether the faults have ended. Clients then finish their work and start nothing new.
-    pub is_ending: bool,
+    pub faults_ended: bool,
 }
 
 impl ClientEnv<'_> {

@@ -67,7 +67,7 @@ impl OffsetCommitter {
             topic: "t0".to_owned(),
             partition: 0,
         };
-        if env.is_ending || env.random.one_in(4) {
+        if env.faults_ended || env.random.one_in(4) {
             let kind = RequestKind::Fetch(env.leader_epoch(coordinator.id));
             self.base.send(coordinator.leader, kind, Request::FetchOffset(key), env);
         } else {
@@ -105,7 +105,7 @@ impl OffsetCommitter {
 
     fn check(&mut self, found: i64, env: &mut ClientEnv<'_>) {
         env.oracle.count("offsets fetched", 1);
-        self.has_final_fetch |= env.is_ending;
+        self.has_final_fetch |= env.faults_ended;
         if found != self.committed && !self.indeterminate.contains(&found) {
             let text = format!(
                 "group-{} fetches offset {found}; {} was acknowledged last, {:?} are indeterminate",

@@ -81,7 +81,7 @@ impl Producer {
         if !self.base.take_timed_out(env.now_us).is_empty() {
             self.retry_all(env);
         }
-        let is_idle = env.is_ending || self.idle_from_us.is_some_and(|from_us| env.now_us >= from_us);
+        let is_idle = env.faults_ended || self.idle_from_us.is_some_and(|from_us| env.now_us >= from_us);
         env.oracle.idle_producers.extend((is_idle && self.batches.is_empty()).then_some(self.producer_id));
         // A real client receives responses in order. Here later responses can arrive although an earlier one
         // was lost, so limit the number of batches created after the oldest unacknowledged one: the leader

@@ -33,7 +33,7 @@ impl ReadCommittedConsumer {
     }
 
     fn send_fetch(&mut self, partition: &PartitionMetadata, env: &mut ClientEnv<'_>) {
-        if !env.is_ending && env.random.one_in(8) {
+        if !env.faults_ended && env.random.one_in(8) {
             self.positions.remove(&partition.id);
         }
         let end = env.oracle.history(partition.id).map_or(Offset::ZERO, |history| history.end());

@@ -26,7 +26,7 @@ impl SchemaRegistryClient {
     pub(super) fn tick(&mut self, env: &mut ClientEnv<'_>) -> u64 {
         self.base.take_timed_out(env.now_us);
         if self.base.in_flight.is_empty() && !self.is_finished {
-            if !env.is_ending && env.random.one_in(40) {
+            if !env.faults_ended && env.random.one_in(40) {
                 (self.replica, self.current_as_of_us) = Default::default();
             }
             let is_read = !self.replica.is_loaded() || env.random.one_in(3);
@@ -35,7 +35,7 @@ impl SchemaRegistryClient {
             let request = self.replica.request(self.number, &records, 0).expect("the records are valid");
             self.base.send(
                 env.random_broker(),
-                (env.now_us, is_read, env.is_ending),
+                (env.now_us, is_read, env.faults_ended),
                 Request::SchemaLog(request),
                 env,
             );
@@ -56,7 +56,7 @@ impl SchemaRegistryClient {
     }
 
     pub(super) fn on_response(&mut self, correlation_id: u64, reply: &Response, env: &mut ClientEnv<'_>) {
-        let (Some((sent_us, is_read, was_ending)), Response::SchemaLog(response)) =
+        let (Some((sent_us, is_read, sent_after_faults)), Response::SchemaLog(response)) =
             (self.base.complete(correlation_id, reply), reply)
         else {
             return;
@@ -65,7 +65,7 @@ impl SchemaRegistryClient {
             self.current_as_of_us = sent_us;
         }
         if response.is_appended {
-            (self.current_as_of_us, self.has_final_write) = (sent_us, was_ending);
+            (self.current_as_of_us, self.has_final_write) = (sent_us, sent_after_faults);
             env.oracle.count("schema log appends", 1);
         }
         let checked = match self.replica.apply(response) {

@@ -21,10 +21,10 @@ pub(crate) struct ShareConsumer {
     number: usize,
     /// The context of a request is its partition, or `None` for an admin request.
     base: ClientBase<Option<TopicIdPartition>>,
-    held: BTreeMap<TopicIdPartition, BTreeSet<i64>>,
+    acquired: BTreeMap<TopicIdPartition, BTreeSet<i64>>,
     /// The broker that holds the locks of each partition. Acknowledgements go there even if the leader has
     /// changed.
-    sources: BTreeMap<TopicIdPartition, BrokerId>,
+    acquired_from: BTreeMap<TopicIdPartition, BrokerId>,
     next_heartbeat_us: u64,
     /// The number of finished records in each partition, as last reported by the coordinator.
     finished: Vec<(TopicIdPartition, i64)>,
@@ -62,13 +62,13 @@ impl ShareConsumer {
             if !self.base.in_flight.values().any(|(_, requested)| *requested == Some(partition.id)) {
                 let request = self.next_request(partition.id, env);
                 if matches!(request, queues::Request::Fetch { .. }) {
-                    self.sources.insert(partition.id, partition.leader);
+                    self.acquired_from.insert(partition.id, partition.leader);
                 }
-                partition.leader = self.sources[&partition.id];
+                partition.leader = self.acquired_from[&partition.id];
                 self.send(&partition, request, env);
             }
         }
-        let stalls = !env.is_ending && self.number != SLOW_MEMBER && env.random.one_in(40);
+        let stalls = !env.faults_ended && self.number != SLOW_MEMBER && env.random.one_in(40);
         env.now_us + env.random.between(10_000, if stalls { 3_000 * LOCK_MS } else { 90_000 })
     }
 
@@ -80,33 +80,33 @@ impl ShareConsumer {
     }
 
     fn next_request(&mut self, id: TopicIdPartition, env: &mut ClientEnv<'_>) -> queues::Request {
-        let held = self.held.entry(id).or_default();
-        if held.is_empty() {
-            let records = if env.is_ending { 30 } else { env.random.between(1, 12) as i32 };
+        let acquired = self.acquired.entry(id).or_default();
+        if acquired.is_empty() {
+            let records = if env.faults_ended { 30 } else { env.random.between(1, 12) as i32 };
             return queues::Request::Fetch { id, records, is_strict: env.random.one_in(2) };
-        } else if !env.is_ending && self.number != SLOW_MEMBER && env.random.one_in(40) {
-            held.clear();
+        } else if !env.faults_ended && self.number != SLOW_MEMBER && env.random.one_in(40) {
+            acquired.clear();
             return queues::Request::Disconnect;
         }
         let is_busy = self.number == SLOW_MEMBER && !env.random.one_in(20);
         let mut kind = || match env.random.below(12) {
-            _ if env.is_ending => AckType::Accept,
+            _ if env.faults_ended => AckType::Accept,
             _ if is_busy => AckType::Renew,
             0 | 1 => AckType::Release,
             2 => AckType::Reject,
             3 => AckType::Renew,
             _ => AckType::Accept,
         };
-        let acks: BTreeMap<_, _> = held.iter().map(|offset| (*offset, kind())).collect();
+        let acks: BTreeMap<_, _> = acquired.iter().map(|offset| (*offset, kind())).collect();
         let sends_duplicate = env.random.one_in(20);
-        held.retain(|offset| sends_duplicate || acks[offset] == AckType::Renew);
+        acquired.retain(|offset| sends_duplicate || acks[offset] == AckType::Renew);
         queues::Request::Acknowledge(id, acks)
     }
 
     pub(super) fn on_response(&mut self, correlation_id: u64, response: &Response, _: &mut ClientEnv<'_>) {
         let Some(Some(id)) = self.base.complete(correlation_id, response) else { return };
         match response {
-            Response::Acquired(offsets) => self.held.entry(id).or_default().extend(offsets),
+            Response::Acquired(offsets) => self.acquired.entry(id).or_default().extend(offsets),
             Response::Finished(finished) => self.finished.clone_from(finished),
             Response::Done => {}
             _ => self.base.needs_metadata = true,

@@ -41,7 +41,7 @@ pub(crate) struct StreamThread {
     member_epoch: i32,
     running: Tasks,
     /// The assignment that was received but not adopted yet.
-    pending: Option<Tasks>,
+    pending_assignment: Option<Tasks>,
     /// When the last accepted heartbeat was sent.
     last_heartbeat_us: u64,
     next_heartbeat_us: u64,
@@ -56,7 +56,7 @@ impl StreamThread {
             incarnation: 0,
             member_epoch: 0,
             running: Tasks::default(),
-            pending: None,
+            pending_assignment: None,
             last_heartbeat_us: 0,
             next_heartbeat_us: 0,
         }
@@ -75,7 +75,7 @@ impl StreamThread {
             self.restart(env);
         }
         if env.random.one_in(3)
-            && let Some(tasks) = self.pending.take()
+            && let Some(tasks) = self.pending_assignment.take()
         {
             self.run(tasks, env);
         }
@@ -90,7 +90,7 @@ impl StreamThread {
     }
 
     fn send(&mut self, coordinator: CoordinatorLocation, env: &mut ClientEnv<'_>) {
-        if !env.is_ending && self.member_epoch > 0 && env.random.one_in(100) {
+        if !env.faults_ended && self.member_epoch > 0 && env.random.one_in(100) {
             if env.random.one_in(2) {
                 self.send_heartbeat(-1, coordinator, env);
             }
@@ -123,7 +123,7 @@ impl StreamThread {
             ..Default::default()
         };
         // Reporting the running tasks now would release those that the member is about to adopt.
-        let reported = self.pending.is_none().then_some(&self.running);
+        let reported = self.pending_assignment.is_none().then_some(&self.running);
         let request = StreamsGroupHeartbeatRequest {
             group_id: GROUP.into(),
             member_id: self.member_id().into(),
@@ -168,14 +168,14 @@ impl StreamThread {
     }
 
     fn abandon_tasks(&mut self, env: &mut ClientEnv<'_>) {
-        (self.member_epoch, self.pending) = (0, None);
+        (self.member_epoch, self.pending_assignment) = (0, None);
         self.run(Tasks::default(), env);
     }
 
     /// Discards the pending assignment. The next heartbeat reports the running tasks, so the coordinator
     /// resends the assignment if it differs.
     fn on_request_failed(&mut self) {
-        self.pending = None;
+        self.pending_assignment = None;
         self.base.needs_metadata = true;
     }
 
@@ -213,7 +213,7 @@ impl StreamThread {
         }
         (self.member_epoch, self.last_heartbeat_us) = (response.member_epoch, sent_us);
         if let (Some(active), Some(standby)) = (&response.active_tasks, &response.standby_tasks) {
-            self.pending = Some(Tasks { active: task_set(active), standby: task_set(standby) });
+            self.pending_assignment = Some(Tasks { active: task_set(active), standby: task_set(standby) });
         }
     }
 

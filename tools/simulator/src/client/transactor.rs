@@ -20,7 +20,7 @@ const INSTANCES_MAX: usize = 3;
 const CORRELATION_IDS_PER_INSTANCE: u64 = 1 << 32;
 
 /// The version of the transaction protocol that bumps the epoch with each transaction (KIP-890).
-const EPOCH_PER_TRANSACTION: i16 = 2;
+const TRANSACTION_V2: i16 = 2;
 
 /// The settings that all instances of a transactor share.
 #[derive(Debug, Clone, Copy)]
@@ -37,7 +37,7 @@ impl TransactorConfig {
     }
 
     fn has_epoch_per_transaction(self) -> bool {
-        self.version >= EPOCH_PER_TRANSACTION
+        self.version >= TRANSACTION_V2
     }
 }
 
@@ -58,7 +58,7 @@ impl Transactor {
 
     pub(super) fn tick(&mut self, env: &mut ClientEnv<'_>) -> u64 {
         self.instances.retain(|instance| !instance.is_terminated());
-        let is_replaced = !env.is_ending && env.random.one_in(80);
+        let is_replaced = !env.faults_ended && env.random.one_in(80);
         if is_replaced && env.random.one_in(2) {
             env.oracle.count("transactional producer crashes", u64::from(self.instances.pop().is_some()));
         }

@@ -110,7 +110,7 @@ impl ZooKeeperClient {
             env.connection(connection.broker) != connection.broker_incarnation
                 || env.now_us > connection.last_received_us + self.timeout_us() * 2 / 3
         };
-        if self.connection.as_ref().is_some_and(is_lost) || !env.is_ending && env.random.one_in(60) {
+        if self.connection.as_ref().is_some_and(is_lost) || !env.faults_ended && env.random.one_in(60) {
             self.disconnect(env);
         }
         match &self.connection {
@@ -120,7 +120,7 @@ impl ZooKeeperClient {
             }
             Some(_) => {}
         }
-        if !env.is_ending && env.random.one_in(200) {
+        if !env.faults_ended && env.random.one_in(200) {
             return env.now_us + env.random.between(self.timeout_us() / 2, self.timeout_us() * 3 / 2);
         }
         env.now_us + if env.random.one_in(3) { 100 } else { env.random.between(5_000, 80_000) }
@@ -175,7 +175,7 @@ impl ZooKeeperClient {
     fn send_next(&mut self, env: &mut ClientEnv<'_>) {
         let session = &mut self.session;
         session.last_xid += 1;
-        session.is_closing |= !env.is_ending && env.random.one_in(300);
+        session.is_closing |= !env.faults_ended && env.random.one_in(300);
         let frame = if session.is_closing {
             env.oracle.znodes.set_earliest_expiry(session.id, 0);
             encode_frame(session.last_xid, &zk::Request::Close)
@@ -186,7 +186,7 @@ impl ZooKeeperClient {
         };
         let Some(connection) = &mut self.connection else { return };
         let request = Request::Znodes(ZnodeTraffic::More(frame.clone()));
-        if !env.is_ending && env.random.one_in(100) {
+        if !env.faults_ended && env.random.one_in(100) {
             // The request is delayed, and may arrive after the session has reconnected.
             let delay_us = env.random.between(100_000, 400_000);
             env.delayed_requests.push((delay_us, connection.broker, self.connection_count, request));
@@ -239,7 +239,7 @@ impl ZooKeeperClient {
             env.oracle.znodes.set_earliest_expiry(session.id, sent.at_us + timeout_us * 99 / 100);
         }
         let has_unlocked = session.on_reply(&sent, header, frame, env)?;
-        self.is_finished |= has_unlocked && env.is_ending;
+        self.is_finished |= has_unlocked && env.faults_ended;
         Ok(())
     }
 

@@ -111,7 +111,7 @@ async fn acquire(
     fetch: ShareFetch,
 ) -> Result<Response, ErrorCode> {
     shard.timeout(MAX_WAIT, fetch::wait(Rc::clone(shard), holder, Few::one(leader_partition), 1)).await;
-    let began_us = shard.virtual_us();
+    let acquired_us = shard.virtual_us();
     let Some((id, result)) = fetch.acquire(Rc::clone(shard), Few::one(leader_partition)).await.results.pop()
     else {
         return Ok(Response::Done);
@@ -133,7 +133,7 @@ async fn acquire(
         token: delivery.token,
         member,
         acquired: delivery.acquired,
-        began_us,
+        acquired_us,
     }));
     Ok(Response::Acquired(offsets))
 }

@@ -12,7 +12,7 @@ use super::host::Shard;
 use super::incarnation::read_up_to;
 
 /// The maximum number of logs that are compacted in one round.
-const LOGS_MAX: usize = 4;
+const LOGS_PER_ROUND_MAX: usize = 4;
 
 /// The config of a compacted topic. Its segments are small, so that there is something to compact.
 pub(super) fn compacted_config(config: &LogConfig) -> LogConfig {
@@ -52,7 +52,7 @@ impl CleanerHost for Shard {
 
 /// Compacts the logs that need it, and reports their remaining batches to the oracle.
 pub(super) async fn clean(shard: &Rc<Shard>) {
-    for _ in 0..LOGS_MAX {
+    for _ in 0..LOGS_PER_ROUND_MAX {
         if !clean_one(shard).await {
             return;
         }

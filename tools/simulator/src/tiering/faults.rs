@@ -71,7 +71,7 @@ impl World {
                     Settings { is_tracing: false, ..self.settings },
                     None,
                 );
-                world.is_ending = true;
+                world.faults_ended = true;
                 for node in 0..self.nodes.len() {
                     self.inject(crate::faults::Fault::CrashBriefly(node));
                     world.crash(node);

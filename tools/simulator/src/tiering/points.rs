@@ -307,17 +307,17 @@ fn check_transactions(oracle: &Oracle, point: &RestorePoint, checked: &CheckedPo
 
 /// Checks that the restore point has every record that was committed before the point's latest offset commit.
 fn check_order(oracle: &Oracle, checked: &CheckedPoint) -> CheckResult<()> {
-    let (mut last_offset_us, mut first_lost_us) = (0, u64::MAX);
+    let (mut last_offset_commit_us, mut first_lost_us) = (0, u64::MAX);
     for (id, saved) in &checked.logs {
         let Some(history) = oracle.history(*id) else { continue };
         let (included, lost) =
             history.committed_us.split_at(history.committed.len() - history.batches_from(saved.end).len());
         match oracle.is_tiered(*id) {
             true => first_lost_us = lost.iter().copied().fold(first_lost_us, u64::min),
-            false => last_offset_us = included.iter().copied().fold(last_offset_us, u64::max),
+            false => last_offset_commit_us = included.iter().copied().fold(last_offset_commit_us, u64::max),
         }
     }
-    if last_offset_us > first_lost_us {
+    if last_offset_commit_us > first_lost_us {
         Err("the saved offset commits are newer than the saved records".into())
     } else {
         Ok(())

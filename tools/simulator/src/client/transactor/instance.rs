@@ -96,7 +96,7 @@ impl Instance {
 
     /// Sends a request for each current step that has none in flight.
     fn send_pending(&mut self, env: &mut ClientEnv<'_>) {
-        if self.is_terminated || env.now_us < self.paused_until_us || env.is_ending && self.is_idle() {
+        if self.is_terminated || env.now_us < self.paused_until_us || env.faults_ended && self.is_idle() {
             return;
         }
         for step in self.steps.clone() {
@@ -400,8 +400,8 @@ impl Instance {
         self.failures += 1;
         self.base.needs_metadata = true;
         self.paused_until_us = self.paused_until_us.max(env.now_us + env.random.between(2_000, 40_000));
-        let is_ending = self.steps.iter().any(|step| matches!(step, Step::End(_)));
-        if self.failures > FAILURES_MAX && self.plan.is_some() && !is_ending {
+        let is_in_end_txn = self.steps.iter().any(|step| matches!(step, Step::End(_)));
+        if self.failures > FAILURES_MAX && self.plan.is_some() && !is_in_end_txn {
             self.abort();
         }
     }

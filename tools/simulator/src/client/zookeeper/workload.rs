@@ -9,8 +9,8 @@ use crate::random::Random;
 use crate::znodes::{Exchange, stamp};
 
 /// The owner of the child with the lowest sequence number holds the lock.
-const LOCK: &str = "/lock";
-const SHARED: [&str; 4] = ["/a", "/b", "/c", "/d"];
+const LOCK_PATH: &str = "/lock";
+const SHARED_PATHS: [&str; 4] = ["/a", "/b", "/c", "/d"];
 const PERSISTENT: i32 = 0;
 const EPHEMERAL: i32 = 1;
 const EPHEMERAL_SEQUENTIAL: i32 = 3;
@@ -46,8 +46,8 @@ fn random_write<'a>(path: &'a str, data: &'a [u8], random: &mut Random) -> Op<'a
 }
 
 fn random_request<'a>(data: &'a [u8], random: &mut Random) -> Request<'a> {
-    let index = random.below(SHARED.len() as u64) as usize;
-    let (path, other) = (SHARED[index], SHARED[(index + 1) % SHARED.len()]);
+    let index = random.below(SHARED_PATHS.len() as u64) as usize;
+    let (path, other) = (SHARED_PATHS[index], SHARED_PATHS[(index + 1) % SHARED_PATHS.len()]);
     match random.below(10) {
         0..=2 => Request::Op(random_write(path, data, random)),
         3..=4 => Request::Multi(vec![random_write(path, data, random), random_write(other, data, random)]),
@@ -60,13 +60,13 @@ fn random_request<'a>(data: &'a [u8], random: &mut Random) -> Request<'a> {
 impl LockState {
     /// Encodes the session's next request.
     pub(super) fn next_request(&mut self, session: i64, request_xid: i32, env: &mut ClientEnv<'_>) -> Bytes {
-        let (data, own_prefix) = (stamp(session, request_xid), format!("{LOCK}/{session}-"));
-        if !env.is_ending && !env.random.one_in(3) {
+        let (data, own_prefix) = (stamp(session, request_xid), format!("{LOCK_PATH}/{session}-"));
+        if !env.faults_ended && !env.random.one_in(3) {
             return encode_frame(request_xid, &random_request(&data, env.random));
         }
         let request = match self {
-            LockState::ListQueue => Request::GetChildren { path: LOCK, watch: true, with_stat: true },
-            LockState::CreateQueue => Request::Op(create(LOCK, &data, PERSISTENT)),
+            LockState::ListQueue => Request::GetChildren { path: LOCK_PATH, watch: true, with_stat: true },
+            LockState::CreateQueue => Request::Op(create(LOCK_PATH, &data, PERSISTENT)),
             LockState::Enqueue => Request::Op(create(&own_prefix, &data, EPHEMERAL_SEQUENTIAL)),
             LockState::Unlock(path) => Request::Op(Op::Delete { path, version: -1 }),
             LockState::AwaitResponse | LockState::AwaitEvent => {
@@ -86,7 +86,7 @@ impl LockState {
     }
 
     pub(super) fn on_event(&mut self, event: &Event<'_>) {
-        if matches!(self, LockState::AwaitEvent) && event.path == LOCK {
+        if matches!(self, LockState::AwaitEvent) && event.path == LOCK_PATH {
             *self = LockState::ListQueue;
         }
     }
@@ -103,7 +103,7 @@ impl LockState {
                 let first = names.iter().min_by_key(|name| name.rsplit('-').next());
                 *self = match first.filter(|name| name.starts_with(&own_prefix)) {
                     Some(name) => {
-                        let node = format!("{LOCK}/{name}");
+                        let node = format!("{LOCK_PATH}/{name}");
                         env.oracle.count("znode locks acquired", 1);
                         env.oracle.znodes.on_lock_acquired(&node, exchange.zxid)?;
                         LockState::Unlock(node)
@@ -113,7 +113,7 @@ impl LockState {
                 };
             }
             (Request::GetChildren { .. }, Err(ErrorCode::NO_NODE)) => *self = LockState::CreateQueue,
-            (Request::Op(op), reply) if op.path().starts_with(LOCK) => {
+            (Request::Op(op), reply) if op.path().starts_with(LOCK_PATH) => {
                 *self = LockState::ListQueue;
                 return Ok(matches!(op, Op::Delete { .. }) && reply.is_ok());
             }
