@@ -95,10 +95,10 @@ impl ZnodeHistory {
             }
         }
         for (path, node) in &state.nodes {
-            if node.owner != 0 && !state.sessions.contains(&node.owner) {
-                return Err(format!("{path} outlives session {}", node.owner));
+            if node.ephemeral_owner != 0 && !state.sessions.contains(&node.ephemeral_owner) {
+                return Err(format!("{path} outlives session {}", node.ephemeral_owner));
             }
-            if let Some((session, xid)) = read_stamp(&node.data).filter(|_| node.modified == zxid)
+            if let Some((session, xid)) = read_stamp(&node.data).filter(|_| node.mzxid == zxid)
                 && (self.last_write_xids.insert(session, xid) > Some(xid)
                     || !state.sessions.contains(&session))
             {

@@ -15,12 +15,12 @@ use crate::shard::StoredBatch;
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Node {
     pub data: Vec<u8>,
-    pub created: i64,
-    pub modified: i64,
+    pub czxid: i64,
+    pub mzxid: i64,
     /// The owning session of an ephemeral znode, or 0.
-    pub owner: i64,
+    pub ephemeral_owner: i64,
     version: i32,
-    children_changed: i64,
+    pzxid: i64,
     creations: i32,
 }
 
@@ -46,16 +46,15 @@ impl Model {
                 ZnodeRecord::Node(path, Some(state)) => {
                     let node = self.nodes.entry(path.to_string()).or_default();
                     node.data = state.data.as_deref().unwrap_or_default().to_vec();
-                    (node.created, node.modified, node.version) =
-                        (state.created, state.modified, state.version);
-                    node.owner = if let Lifetime::Session(id) = state.lifetime { id } else { 0 };
+                    (node.czxid, node.mzxid, node.version) = (state.created, state.modified, state.version);
+                    node.ephemeral_owner = if let Lifetime::Session(id) = state.lifetime { id } else { 0 };
                 }
                 ZnodeRecord::Node(path, None) => drop(self.nodes.remove(&*path)),
                 ZnodeRecord::ChildStats(path, None) if !self.nodes.contains_key(&*path) => {}
                 ZnodeRecord::ChildStats(path, child_stats) => {
                     let (node, child_stats) =
                         (self.nodes.entry(path.to_string()).or_default(), child_stats.unwrap_or_default());
-                    (node.children_changed, node.creations) = (child_stats.pzxid, child_stats.creations);
+                    (node.pzxid, node.creations) = (child_stats.pzxid, child_stats.creations);
                 }
                 ZnodeRecord::Session(id, Some(_)) => drop(self.sessions.insert(id)),
                 ZnodeRecord::Session(id, None) => drop(self.sessions.remove(&id)),
@@ -88,7 +87,7 @@ impl Model {
             }
             Request::Sync { path } => Reply::Path((*path).to_owned().into()),
             Request::Close => {
-                let ephemerals = self.nodes.iter().filter(|(_, node)| node.owner == session);
+                let ephemerals = self.nodes.iter().filter(|(_, node)| node.ephemeral_owner == session);
                 for path in ephemerals.map(|(path, _)| path.clone()).collect::<Vec<_>>() {
                     self.apply(&Op::Delete { path: &path, version: -1 }, session, zxid)?;
                 }
@@ -127,24 +126,24 @@ impl Model {
                 if self.nodes.contains_key(&path) {
                     return Err(ErrorCode::NODE_EXISTS);
                 }
-                let owner = if matches!(mode, CreateMode::Ephemeral { .. }) { session } else { 0 };
+                let ephemeral_owner = if matches!(mode, CreateMode::Ephemeral { .. }) { session } else { 0 };
                 let data = data.unwrap_or_default().to_vec();
-                let node = Node { data, created: zxid, modified: zxid, owner, ..Node::default() };
+                let node = Node { data, czxid: zxid, mzxid: zxid, ephemeral_owner, ..Node::default() };
                 self.nodes.insert(path.clone(), node);
                 let parent = self.node_with_version(parent, -1)?;
-                (parent.children_changed, parent.creations) = (zxid, number + 1);
+                (parent.pzxid, parent.creations) = (zxid, number + 1);
                 Ok(OpResult::Create(path.into()))
             }
             Op::SetData { path, data, version } => {
                 let node = self.node_with_version(path, version)?;
-                (node.data, node.modified) = (data.unwrap_or_default().to_vec(), zxid);
+                (node.data, node.mzxid) = (data.unwrap_or_default().to_vec(), zxid);
                 node.version += 1;
                 self.stat(path).map(OpResult::SetData)
             }
             Op::Delete { path, version } => {
                 self.node_with_version(path, version)?;
                 self.nodes.remove(path);
-                self.node_with_version(parent, -1)?.children_changed = zxid;
+                self.node_with_version(parent, -1)?.pzxid = zxid;
                 Ok(OpResult::Delete)
             }
             _ => unreachable!("no client sends {op:?}"),
@@ -170,14 +169,14 @@ impl Model {
     pub(crate) fn stat(&self, path: &str) -> Result<Stat, ErrorCode> {
         let (node, children) = (self.node(path)?, self.children(path).count() as i32);
         Ok(Stat {
-            czxid: node.created,
-            mzxid: node.modified,
+            czxid: node.czxid,
+            mzxid: node.mzxid,
             version: node.version,
             cversion: 2 * node.creations - children,
-            ephemeral_owner: node.owner,
+            ephemeral_owner: node.ephemeral_owner,
             data_length: node.data.len() as i32,
             num_children: children,
-            pzxid: node.children_changed.max(node.created),
+            pzxid: node.pzxid.max(node.czxid),
             ..Stat::default()
         })
     }
