@@ -81,7 +81,7 @@ fn tags(out: &mut String, message: &Message, s: &Struct) {
         Flexible::When(_) => {
             writeln!(
                 out,
-                "if flexible {{ {section} }} else {{ self.unknown_tagged_fields.refuse(version)?; }}"
+                "if flexible {{ {section} }} else {{ self.unknown_tagged_fields.require_empty(version)?; }}"
             )
             .unwrap();
         }

@@ -10,7 +10,7 @@ pub const CLUSTER_NAME: &str = "kafka-cluster";
 pub const WILDCARD: &str = "*";
 
 /// Defines an enum with Kafka's wire codes and the names that Kafka's tools use.
-macro_rules! numbered {
+macro_rules! wire_enum {
     ($(#[$doc:meta])* $name:ident { $($(#[$variant_doc:meta])* $variant:ident = $number:literal $text:literal,)* }) => {
         $(#[$doc])*
         #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -36,8 +36,8 @@ macro_rules! numbered {
 
             /// Parses a name, ignoring case, underscores and hyphens.
             pub fn from_name(name: &str) -> Option<$name> {
-                let plain = |name: &str| name.replace(['_', '-'], "").to_ascii_lowercase();
-                Self::ALL.iter().copied().find(|known| plain(known.name()) == plain(name))
+                let normalize = |name: &str| name.replace(['_', '-'], "").to_ascii_lowercase();
+                Self::ALL.iter().copied().find(|known| normalize(known.name()) == normalize(name))
             }
         }
 
@@ -49,7 +49,7 @@ macro_rules! numbered {
     };
 }
 
-numbered! {
+wire_enum! {
     /// The kind of resource that an entry applies to.
     ResourceType {
         Topic = 2 "TOPIC",
@@ -64,7 +64,7 @@ numbered! {
     }
 }
 
-numbered! {
+wire_enum! {
     /// How an entry's name matches resources.
     PatternType {
         /// The resource of exactly this name; `*` is every resource.
@@ -74,7 +74,7 @@ numbered! {
     }
 }
 
-numbered! {
+wire_enum! {
     /// An operation that an ACL allows or denies.
     Operation {
         /// All operations.
@@ -108,7 +108,7 @@ numbered! {
     }
 }
 
-numbered! {
+wire_enum! {
     /// Whether an entry allows or denies an operation.
     Permission {
         /// Takes precedence over `Allow`.

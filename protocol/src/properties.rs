@@ -19,14 +19,14 @@ pub fn parse(bytes: &[u8]) -> Result<Vec<(String, String)>, PropertiesError> {
     let mut lines = text.split('\n').enumerate();
     let mut settings = Vec::new();
     while let Some((number, line)) = lines.next() {
-        let mut line = line.trim_start_matches(BLANKS).to_owned();
+        let mut line = line.trim_start_matches(WHITESPACE).to_owned();
         if line.is_empty() || line.starts_with(['#', '!']) {
             continue;
         }
         while ends_in_backslash(&line) {
             line.pop();
             let Some((_, next)) = lines.next() else { break };
-            line.push_str(next.trim_start_matches(BLANKS));
+            line.push_str(next.trim_start_matches(WHITESPACE));
         }
         let (key, value) = split(&line);
         let read = |text| unescape(text).ok_or(PropertiesError { line: number + 1 });
@@ -50,7 +50,7 @@ impl fmt::Display for PropertiesError {
 
 impl std::error::Error for PropertiesError {}
 
-const BLANKS: [char; 3] = [' ', '\t', '\u{c}'];
+const WHITESPACE: [char; 3] = [' ', '\t', '\u{c}'];
 
 /// Decodes a config file: as UTF-16 if that is detected, otherwise as UTF-8, with Windows-1252 for lines that
 /// are not valid UTF-8.
@@ -100,14 +100,14 @@ fn ends_in_backslash(line: &str) -> bool {
 fn split(line: &str) -> (&str, &str) {
     let mut is_escaped = false;
     let end = line.char_indices().find(|(_, character)| {
-        let ends = !is_escaped && (matches!(character, '=' | ':') || BLANKS.contains(character));
+        let ends = !is_escaped && (matches!(character, '=' | ':') || WHITESPACE.contains(character));
         is_escaped = !is_escaped && *character == '\\';
         ends
     });
     let Some((end, _)) = end else { return (line, "") };
-    let value = line[end..].trim_start_matches(BLANKS);
+    let value = line[end..].trim_start_matches(WHITESPACE);
     let value = value.strip_prefix(['=', ':']).unwrap_or(value);
-    (&line[..end], value.trim_start_matches(BLANKS))
+    (&line[..end], value.trim_start_matches(WHITESPACE))
 }
 
 fn unescape(text: &str) -> Option<String> {

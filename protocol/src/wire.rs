@@ -14,7 +14,7 @@ mod tagged;
 use std::ops::RangeInclusive;
 
 pub use decoder::{Decoder, MEMORY_FACTOR};
-pub use encoder::{Encoder, SHARE_FROM_BYTES};
+pub use encoder::{Encoder, ZERO_COPY_BYTES_MIN};
 pub use error::{DecodeError, EncodeError};
 pub use few::Few;
 pub use records_field::Records;

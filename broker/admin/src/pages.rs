@@ -184,12 +184,12 @@ fn add_http_metrics(admin: &Admin, samples: &mut Samples) {
         &[],
         versions as f64,
     );
-    let share = bytes as f64 / admin.schemas.memory_bytes_max as f64;
+    let memory_ratio = bytes as f64 / admin.schemas.memory_bytes_max as f64;
     samples.gauge(
         "broker_schema_memory_ratio",
         "Memory of the schema registry, relative to its limit.",
         &[],
-        share,
+        memory_ratio,
     );
     let invalid = admin.invalid_batches.load(Relaxed);
     samples.counter(

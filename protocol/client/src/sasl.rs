@@ -18,7 +18,7 @@ const BEARER_ERROR_ACK: &[u8] = &[1];
 
 /// The fraction of a session's lifetime after which it is renewed. The margin covers requests that the broker
 /// has not read yet.
-const RENEW_AT: f64 = 0.75;
+const RENEWAL_LIFETIME_FRACTION: f64 = 0.75;
 
 /// Builds the first OAUTHBEARER message of each login. It may block to renew the token.
 pub type BearerSource = Arc<dyn Fn() -> Vec<u8> + Send + Sync>;
@@ -162,8 +162,8 @@ impl<S: Stream> Connection<S> {
         let response = self.call_sasl(&request).await?;
         check(|| action.to_owned(), response.error_code, response.error_message.as_deref())?;
         let lifetime_ms = u64::try_from(response.session_lifetime_ms).ok().filter(|ms| *ms > 0);
-        let renewal_time =
-            lifetime_ms.and_then(|ms| sent_at.checked_add(Duration::from_millis(ms).mul_f64(RENEW_AT)));
+        let renewal_time = lifetime_ms
+            .and_then(|ms| sent_at.checked_add(Duration::from_millis(ms).mul_f64(RENEWAL_LIFETIME_FRACTION)));
         Ok(Step { message: response.auth_bytes.to_vec(), renewal_time })
     }
 }

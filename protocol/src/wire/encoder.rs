@@ -6,7 +6,7 @@ use std::cell::Cell;
 use uuid::Uuid;
 
 /// Shared records of at least this many bytes become separate segments; smaller ones are copied.
-pub const SHARE_FROM_BYTES: usize = 1024;
+pub const ZERO_COPY_BYTES_MIN: usize = 1024;
 /// Messages up to this size are copied out of the encoder's buffer, so that the next message can reuse the
 /// buffer.
 const COPY_OUT_BYTES: usize = 4096;
@@ -224,7 +224,7 @@ impl Encoder {
 
     /// Bytes that may be shared instead of copied, without a length.
     pub fn shared_bytes(&mut self, slice: &Bytes) {
-        if slice.len() < SHARE_FROM_BYTES {
+        if slice.len() < ZERO_COPY_BYTES_MIN {
             self.raw(slice);
         } else {
             self.shared.push((self.buf.len(), slice.clone()));
@@ -288,7 +288,7 @@ mod tests {
 
     #[test]
     fn large_shared_records_become_separate_segments() {
-        let large = Bytes::from(vec![7; SHARE_FROM_BYTES]);
+        let large = Bytes::from(vec![7; ZERO_COPY_BYTES_MIN]);
         let small = Bytes::from_static(b"small");
         let mut e = Encoder::new();
         e.int8(1);

@@ -106,7 +106,7 @@ impl<'a> TaggedFields<'a> {
 
     /// Fails if there are any fields, because `version` does not support tagged fields.
     #[inline]
-    pub(crate) fn refuse(&self, version: i16) -> Result<(), EncodeError> {
+    pub(crate) fn require_empty(&self, version: i16) -> Result<(), EncodeError> {
         if self.is_empty() { Ok(()) } else { Err(EncodeError::TagsNotInVersion(version)) }
     }
 }

@@ -1,7 +1,7 @@
 //! Random values of every message, reproducible from a seed. The build script writes the generators.
 
 use bytes::Bytes;
-use protocol::{Records, TaggedFields, wire::SHARE_FROM_BYTES};
+use protocol::{Records, TaggedFields, wire::ZERO_COPY_BYTES_MIN};
 use std::borrow::Cow;
 use uuid::Uuid;
 
@@ -80,7 +80,7 @@ impl Gen {
 
     pub(crate) fn records(&mut self) -> Records<'static> {
         let slices = self.below(3);
-        let len = |g: &mut Gen| if g.bool() { g.below(9) } else { SHARE_FROM_BYTES as u64 + g.below(9) };
+        let len = |g: &mut Gen| if g.bool() { g.below(9) } else { ZERO_COPY_BYTES_MIN as u64 + g.below(9) };
         Records::Shared(
             (0..slices).map(|_| Bytes::from(vec![self.bits() as u8; len(self) as usize])).collect(),
         )

@@ -66,14 +66,14 @@ struct AclList {
 
 /// `GET /v1/acls`: `search` (in principals and resource names), `from`, `limit`
 pub(crate) async fn list(operator: Operator<'_>, request: &Request) -> Result<Response, Response> {
-    let window = PageRequest::from_query(&request.query)?;
+    let page_request = PageRequest::from_query(&request.query)?;
     let (is_enforced, mut acls) = match operator.client().acls(&AclFilter::default()).await {
         Err(error) if error.code() == Some(ErrorCode::SECURITY_DISABLED) => (false, Vec::new()),
         result => (true, result?),
     };
     let search = request.query.get("search");
     acls.retain(|acl| matches(&acl.principal, search) || matches(&acl.resource_name, search));
-    Ok(Response::json(&AclList { is_enforced, page: window.page(acls).map(Acl::from) }))
+    Ok(Response::json(&AclList { is_enforced, page: page_request.page(acls).map(Acl::from) }))
 }
 
 /// `POST /v1/acls`: the body is an ACL in the format of the list

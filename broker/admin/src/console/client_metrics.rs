@@ -85,13 +85,13 @@ async fn replace(operator: Operator<'_>, subscription: Subscription) -> Result<R
 
 /// `GET /v1/client-metrics/instances`: `search` (in client ids, instance ids and principals), `from`, `limit`
 pub(crate) async fn list_instances(operator: Operator<'_>, request: &Request) -> Result<Response, Response> {
-    let (window, search) = (PageRequest::from_query(&request.query)?, request.query.get("search"));
+    let (page_request, search) = (PageRequest::from_query(&request.query)?, request.query.get("search"));
     let (mut instances, unresponsive) = gather(operator, "").await?;
     instances.retain(|InstanceReport { info, .. }| {
         [&info.client_id, &info.id, &info.principal].iter().any(|text| matches(text, search))
     });
     instances.sort_by(|a, b| a.info.client_id.cmp(&b.info.client_id));
-    Ok(Response::json(&window.page(instances).with_failed_brokers(unresponsive)))
+    Ok(Response::json(&page_request.page(instances).with_failed_brokers(unresponsive)))
 }
 
 /// `GET /v1/client-metrics/instances/ID`

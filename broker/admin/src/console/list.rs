@@ -23,7 +23,7 @@ impl PageRequest {
         Ok(PageRequest { from: query.number("from")?.unwrap_or(0), limit })
     }
 
-    /// Keeps the items within the window and counts all of them.
+    /// Keeps the items of the requested page and counts all of them.
     pub(crate) fn page<T>(self, all: impl IntoIterator<Item = T>) -> Page<T> {
         let mut page = Page { total: 0, from: self.from, items: Vec::new(), silent_brokers: Vec::new() };
         for item in all {
@@ -83,10 +83,10 @@ mod tests {
 
     #[test]
     fn a_page_is_bounded_and_reports_the_total() {
-        let window = |text| PageRequest::from_query(&Query::parse(text));
-        assert_eq!(window(""), Ok(PageRequest { from: 0, limit: DEFAULT_LIMIT }));
-        assert_eq!(window("from=3&limit=1000000"), Ok(PageRequest { from: 3, limit: MAX_LIMIT }));
-        assert!(window("limit=-1").is_err());
+        let page_request = |text| PageRequest::from_query(&Query::parse(text));
+        assert_eq!(page_request(""), Ok(PageRequest { from: 0, limit: DEFAULT_LIMIT }));
+        assert_eq!(page_request("from=3&limit=1000000"), Ok(PageRequest { from: 3, limit: MAX_LIMIT }));
+        assert!(page_request("limit=-1").is_err());
         for (from, items) in [(3, vec![3, 4]), (30, vec![])] {
             let page = PageRequest { from, limit: 2 }.page(0..10);
             assert_eq!((page.items, page.total), (items, 10));

@@ -40,6 +40,6 @@ fn check_before_body(caller: &Caller, request: &Request, path: &[&str]) -> Resul
 
 /// Whether the caller may create any topic. The name is in the body, which has not been read yet.
 fn may_create_topics(caller: &Caller) -> bool {
-    let authority = caller.policy.as_ref().map(|policy| policy.authorizer(&caller.session));
-    authority.is_none_or(|authority| authority.allows_any(Operation::Create, ResourceType::Topic))
+    let authorizer = caller.policy.as_ref().map(|policy| policy.authorizer(&caller.session));
+    authorizer.is_none_or(|authorizer| authorizer.allows_any(Operation::Create, ResourceType::Topic))
 }

@@ -20,14 +20,14 @@ struct EntityQuotas {
 
 /// `GET /v1/quotas`: `search` (in entity names), `from`, `limit`
 pub(crate) async fn list(operator: Operator<'_>, request: &Request) -> Result<Response, Response> {
-    let window = PageRequest::from_query(&request.query)?;
+    let page_request = PageRequest::from_query(&request.query)?;
     let search = request.query.get("search");
     let mut entries = operator.client().quotas().await?;
     entries.retain(|entry| {
         let mut names = entry.entity.iter().filter_map(|(_, name)| name.as_deref());
         search.is_none() || names.any(|name| matches(name, search))
     });
-    Ok(Response::json(&window.page(entries).map(|entry| EntityQuotas {
+    Ok(Response::json(&page_request.page(entries).map(|entry| EntityQuotas {
         entity: entry.entity.into_iter().collect(),
         quotas: entry.quotas.into_iter().map(|(name, value)| (name, Some(value))).collect(),
     })))

@@ -12,11 +12,11 @@ use broker_http::state::Admin;
 /// `GET /v1/login`: the available login methods; needs no credentials
 pub(crate) async fn methods(admin: &Admin, request: &Request) -> Response {
     let policy = admin.logins.policy().await;
-    let is_private = Logins::accepts_credentials(&policy, request);
+    let accepts_credentials = Logins::accepts_credentials(&policy, request);
     Response::json(&json!({
-        "password": policy.accepts_passwords && is_private,
-        "token": admin.broker.admin_token.is_some() || policy.accepts_tokens && is_private,
-        "needs_tls": policy.requires_login && !is_private,
+        "password": policy.accepts_passwords && accepts_credentials,
+        "token": admin.broker.admin_token.is_some() || policy.accepts_tokens && accepts_credentials,
+        "needs_tls": policy.requires_login && !accepts_credentials,
     }))
 }
 

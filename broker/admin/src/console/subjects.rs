@@ -14,12 +14,12 @@ pub(crate) async fn list(
     Operator { admin, caller }: Operator<'_>,
     request: &Request,
 ) -> Result<Response, Response> {
-    let (window, search) = (PageRequest::from_query(&request.query)?, request.query.get("search"));
+    let (page_request, search) = (PageRequest::from_query(&request.query)?, request.query.get("search"));
     admin.schemas.sync(Freshness::Current).await?;
     Ok(admin.schemas.read(|state| {
         let live: Vec<_> = state.with_prefix("").filter(|version| !version.is_deleted).collect();
         let latest = live.chunk_by(|a, b| a.subject == b.subject).filter_map(<[_]>::last);
-        let page = window.page(latest.filter(|version| {
+        let page = page_request.page(latest.filter(|version| {
             matches(&version.subject, search) && caller.may_describe_subject(&version.subject)
         }));
         Response::json(&page.map(|version| {

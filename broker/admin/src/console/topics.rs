@@ -18,7 +18,7 @@ use broker_http::kafka::Operator;
 /// `partitions`), `from`, `limit`
 pub(crate) async fn list(operator: Operator<'_>, request: &Request) -> Result<Response, Response> {
     let query = &request.query;
-    let window = PageRequest::from_query(query)?;
+    let page_request = PageRequest::from_query(query)?;
     let view = operator.view().await?;
     let (include_internal, only_unhealthy) = (query.flag("internal"), query.flag("problems"));
     let mut topics: Vec<_> = view
@@ -35,7 +35,7 @@ pub(crate) async fn list(operator: Operator<'_>, request: &Request) -> Result<Re
             return Err(Response::error(400, format!("sort must be name or partitions, got {other:?}")));
         }
     }
-    let page = window.page(topics);
+    let page = page_request.page(topics);
     let active = view.active();
     let replicas = kafka::replicas(page.items.iter().copied(), |broker| active.contains(broker));
     let sizes = Operator::node(operator.admin).client().partition_sizes(&replicas).await;
@@ -64,14 +64,14 @@ pub(crate) async fn describe(
     request: &Request,
     name: &str,
 ) -> Result<Response, Response> {
-    let window = PageRequest::from_query(&request.query)?;
+    let page_request = PageRequest::from_query(&request.query)?;
     let topic = operator.topic(name).await?;
-    let page = window.page(topic.indexed_partitions());
+    let page = page_request.page(topic.indexed_partitions());
     let leaders = kafka::leaders_in(&topic, page.items.iter().map(|(index, _)| index.0));
     let replicas = kafka::replicas([&topic], |_| true);
     // Kafka's requests for sizes need a permission on the cluster, because they cover any topic.
     let client = Operator::node(operator.admin).client();
-    let tiering = topic
+    let tiered_leaders = topic
         .partitions
         .iter()
         .map(|partition| partition.leader.0)
@@ -80,7 +80,7 @@ pub(crate) async fn describe(
     let (logs, sizes, mut tiered) = futures::join!(
         client.log_ranges(&leaders),
         client.partition_sizes(&replicas),
-        client.tiered_logs(&tiering)
+        client.tiered_logs(&tiered_leaders)
     );
     tiered.retain(|partition, _| partition.topic == name);
     let failed: BTreeSet<i32> = logs.failed_brokers().into_iter().chain(sizes.failed_brokers()).collect();

@@ -15,10 +15,10 @@ use broker_http::kafka::Operator;
 
 /// `GET /v1/transactions`: `search`, `state`, `from`, `limit`
 pub(crate) async fn list(operator: Operator<'_>, request: &Request) -> Result<Response, Response> {
-    let window = PageRequest::from_query(&request.query)?;
+    let page_request = PageRequest::from_query(&request.query)?;
     let client = operator.client();
     let listings = client.list_transactions_on(&operator.view().await?.active_ids(), &[], &[]).await;
-    let page = window.page(
+    let page = page_request.page(
         listings
             .found
             .iter()

@@ -11,11 +11,11 @@ use broker_http::kafka::Operator;
 
 /// `GET /v1/users`: `search`, `from`, `limit`
 pub(crate) async fn list(operator: Operator<'_>, request: &Request) -> Result<Response, Response> {
-    let window = PageRequest::from_query(&request.query)?;
+    let page_request = PageRequest::from_query(&request.query)?;
     let mut users = operator.client().scram_users().await?;
     users.retain(|user| matches(&user.name, request.query.get("search")));
     users.sort_by(|a, b| a.name.cmp(&b.name));
-    Ok(Response::json(&window.page(users).map(|user| {
+    Ok(Response::json(&page_request.page(users).map(|user| {
         let mechanisms: Vec<String> = user.mechanisms.into_iter().map(|(name, _)| name).collect();
         json!({ "name": user.name, "mechanisms": mechanisms })
     })))

@@ -81,7 +81,7 @@ fn error_response(path: &str, code: ErrorCode) -> Response {
 /// `GET /v1/znodes`: the znode at `path`; `search`, `from` and `limit` select its children
 pub(crate) async fn show(operator: Operator<'_>, request: &Request) -> Result<Response, Response> {
     let path = request.query.get("path").unwrap_or("/");
-    let window = PageRequest::from_query(&request.query)?;
+    let page_request = PageRequest::from_query(&request.query)?;
     let requests = [
         ZnodeRequest::GetData { path, watch: false },
         ZnodeRequest::GetChildren { path, watch: false, with_stat: false },
@@ -102,7 +102,7 @@ pub(crate) async fn show(operator: Operator<'_>, request: &Request) -> Result<Re
     let Ok(Reply::Names(names)) = Reply::read(OpCode::GET_CHILDREN, &mut Reader::new(children)) else {
         return Err(error_response(path, ErrorCode::MARSHALLING_ERROR));
     };
-    let page = window.page(names.iter().filter(|name| matches(name, request.query.get("search"))));
+    let page = page_request.page(names.iter().filter(|name| matches(name, request.query.get("search"))));
     let data = data.map(|data| render_data(&data));
     Ok(Response::json(&json!({
         "path": path,
@@ -138,14 +138,14 @@ fn render_data(data: &[u8]) -> Value {
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Written {
+struct SetZnode {
     path: String,
     data: String,
 }
 
 /// `POST /v1/znodes`: `{"path": …, "data": …}`; creates the node, or changes its data
 pub(crate) async fn set(operator: Operator<'_>, request: &mut Request) -> Result<Response, Response> {
-    let Written { path, data } = request.json().await?;
+    let SetZnode { path, data } = request.json().await?;
     request.set_audit_object(&path);
     let (path, data) = (path.as_str(), Some(data.as_bytes()));
     let change = Op::SetData { path, data, version: -1 };

@@ -74,7 +74,7 @@ pub struct ConfigEntry {
     /// or `unknown`.
     pub source: &'static str,
     /// Whether the value is set on this resource.
-    pub is_own: bool,
+    pub is_override: bool,
     /// Whether it cannot be changed dynamically.
     pub is_read_only: bool,
     pub is_sensitive: bool,
@@ -281,7 +281,7 @@ fn entry(config: &DescribeConfigsResourceResult<'_>, resource: &ConfigResource) 
         name: config.name.to_string(),
         value: text(&config.value),
         source: source_text(config.config_source),
-        is_own: config.config_source == own_source,
+        is_override: config.config_source == own_source,
         is_read_only: config.read_only,
         is_sensitive: config.is_sensitive,
         kind: type_text(config.config_type),

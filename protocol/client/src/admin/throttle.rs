@@ -161,7 +161,7 @@ fn unset(name: &str) -> ConfigChange {
 
 /// The value of a config that is set on the resource itself.
 fn override_value(configs: &[ConfigEntry], name: &str) -> Option<String> {
-    configs.iter().find(|config| config.name == name && config.is_own)?.value.clone()
+    configs.iter().find(|config| config.name == name && config.is_override)?.value.clone()
 }
 
 #[cfg(test)]

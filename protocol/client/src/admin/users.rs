@@ -73,7 +73,7 @@ impl<T: Transport> Client<T> {
     }
 
     /// Deletes a user's credentials for these mechanisms.
-    async fn remove_user(&self, user: &str, mechanisms: &[Mechanism]) -> Result<(), ClientError> {
+    async fn delete_credentials(&self, user: &str, mechanisms: &[Mechanism]) -> Result<(), ClientError> {
         let deletions = mechanisms.iter().map(|mechanism| ScramCredentialDeletion {
             name: user.into(),
             mechanism: mechanism.wire(),
@@ -96,7 +96,7 @@ impl<T: Transport> Client<T> {
         };
         let mechanisms: Vec<_> =
             found.mechanisms.iter().filter_map(|(name, _)| Mechanism::from_name(name)).collect();
-        self.remove_user(user, &mechanisms).await.map(|()| true)
+        self.delete_credentials(user, &mechanisms).await.map(|()| true)
     }
 
     /// Kafka rejects a request with two changes for one user, even for different mechanisms.

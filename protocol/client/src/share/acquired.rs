@@ -33,9 +33,9 @@ pub struct ShareRecord<'a> {
 
 /// Ranges of one partition's offsets, with their acknowledgement types.
 #[derive(Debug, Default)]
-pub(super) struct Runs(pub(super) Vec<(Range<i64>, i8)>);
+pub(super) struct AckRanges(pub(super) Vec<(Range<i64>, i8)>);
 
-impl Runs {
+impl AckRanges {
     fn push(&mut self, offsets: Range<i64>, kind: i8) {
         match self.0.last_mut() {
             _ if offsets.is_empty() => {}
@@ -48,12 +48,12 @@ impl Runs {
 }
 
 /// Passes the records in `acquired`, which are ranges with delivery counts, to `handle`. After an error,
-/// `runs` ends before the failed record.
+/// `ack_ranges` ends before the failed record.
 pub(super) fn deliver<E>(
     partition: &TopicPartition,
     batches: &[u8],
     mut acquired: Vec<(Range<i64>, i16)>,
-    runs: &mut Runs,
+    ack_ranges: &mut AckRanges,
     handle: &mut impl FnMut(ShareRecord<'_>) -> Result<Acknowledgement, E>,
 ) -> Result<(), ConsumeError<E>> {
     let invalid = |source| ConsumeError::InvalidBatch { partition: partition.clone(), source };
@@ -73,11 +73,11 @@ pub(super) fn deliver<E>(
         for record in RecordIter::new(&batch, &payload) {
             let record = record.map_err(invalid)?;
             while let Some((passed, _)) = acquired.next_if(|(offsets, _)| offsets.end <= record.offset) {
-                runs.push(passed, GAP);
+                ack_ranges.push(passed, GAP);
             }
             let Some((offsets, delivery_count)) = acquired.peek_mut() else { break };
             if offsets.contains(&record.offset) {
-                runs.push(offsets.start..record.offset, GAP);
+                ack_ranges.push(offsets.start..record.offset, GAP);
                 let delivery = ShareRecord {
                     partition,
                     batch: &batch,
@@ -86,14 +86,14 @@ pub(super) fn deliver<E>(
                 };
                 let outcome = handle(delivery).map_err(ConsumeError::Handler)?;
                 offsets.start = record.offset + 1;
-                runs.push(record.offset..offsets.start, outcome as i8);
+                ack_ranges.push(record.offset..offsets.start, outcome as i8);
             }
         }
     }
     for (offsets, _) in acquired {
-        runs.push(offsets.start..offsets.end.min(received_end), GAP);
+        ack_ranges.push(offsets.start..offsets.end.min(received_end), GAP);
         // These may be records of a truncated batch, which a gap would discard.
-        runs.push(offsets.start.max(received_end)..offsets.end, Acknowledgement::Release as i8);
+        ack_ranges.push(offsets.start.max(received_end)..offsets.end, Acknowledgement::Release as i8);
     }
     Ok(())
 }
@@ -105,32 +105,33 @@ mod tests {
     use super::*;
 
     /// Accepts records until `failing`, from batches with the offsets 0 to 2 and 5 to 7.
-    fn runs(acquired: &[Range<i64>], cut_bytes: usize, failing: i64) -> Vec<(Range<i64>, i8)> {
+    fn ack_ranges(acquired: &[Range<i64>], cut_bytes: usize, failing: i64) -> Vec<(Range<i64>, i8)> {
         let mut builder = BatchBuilder::new(BatchOptions::default());
         (0..3).for_each(|_| builder.append(0, None, Some(b"v"), &[]));
         let batch = builder.build().unwrap();
         let bytes = [&batch[..], &5i64.to_be_bytes(), &batch[8..batch.len() - cut_bytes]].concat();
-        let (acquired, mut runs) =
-            (acquired.iter().map(|offsets| (offsets.clone(), 1)).collect(), Runs::default());
-        let result = deliver(&TopicPartition::new("t", 0), &bytes, acquired, &mut runs, &mut |delivery| {
-            if delivery.record.offset == failing { Err(()) } else { Ok(Acknowledgement::Accept) }
-        });
+        let (acquired, mut ack_ranges) =
+            (acquired.iter().map(|offsets| (offsets.clone(), 1)).collect(), AckRanges::default());
+        let result =
+            deliver(&TopicPartition::new("t", 0), &bytes, acquired, &mut ack_ranges, &mut |delivery| {
+                if delivery.record.offset == failing { Err(()) } else { Ok(Acknowledgement::Accept) }
+            });
         assert_eq!(result.is_err(), failing >= 0);
-        runs.0
+        ack_ranges.0
     }
 
     #[test]
     fn only_acquired_records_are_delivered_and_missing_offsets_are_gaps() {
-        assert_eq!(runs(&[7..8, 1..6], 0, -1), [(1..3, 1), (3..5, GAP), (5..6, 1), (7..8, 1)]);
+        assert_eq!(ack_ranges(&[7..8, 1..6], 0, -1), [(1..3, 1), (3..5, GAP), (5..6, 1), (7..8, 1)]);
     }
 
     #[test]
     fn the_records_of_a_truncated_batch_are_released() {
-        assert_eq!(runs(&[0..3, 5..8], 1, -1), [(0..3, 1), (5..8, 2)]);
+        assert_eq!(ack_ranges(&[0..3, 5..8], 1, -1), [(0..3, 1), (5..8, 2)]);
     }
 
     #[test]
     fn nothing_is_acknowledged_from_a_failed_record_on() {
-        assert_eq!(runs(&[0..3, 5..8], 0, 6), [(0..3, 1), (5..6, 1)]);
+        assert_eq!(ack_ranges(&[0..3, 5..8], 0, 6), [(0..3, 1), (5..6, 1)]);
     }
 }

@@ -9,7 +9,7 @@ use protocol::messages::share_fetch::{FetchPartition, FetchTopic, ForgottenTopic
 use protocol::messages::{ShareAcknowledgeRequest, ShareFetchRequest};
 use uuid::Uuid;
 
-use super::acquired::{Acknowledgement, Runs, ShareRecord, deliver};
+use super::acquired::{AckRanges, Acknowledgement, ShareRecord, deliver};
 use super::member::{PartitionKey, ShareMember};
 use crate::error::missing_result;
 use crate::{ClientError, Connection, ConsumeError, Stream, TopicPartition, check};
@@ -56,7 +56,7 @@ pub(super) struct ShareSession<S> {
     /// The epoch of the next request.
     epoch: i32,
     partitions: Vec<PartitionKey>,
-    unsent: BTreeMap<PartitionKey, Runs>,
+    unsent: BTreeMap<PartitionKey, AckRanges>,
     /// Whether a request has failed as a whole, which leaves the epoch unknown.
     pub(super) is_broken: bool,
     /// As reported with the latest records.
@@ -153,7 +153,7 @@ impl<S: Stream> ShareSession<S> {
     }
 
     pub(super) async fn acknowledge(&mut self, member: &ShareMember) -> Result<(), ClientError> {
-        self.unsent.retain(|_, runs| !runs.0.is_empty());
+        self.unsent.retain(|_, ack_ranges| !ack_ranges.0.is_empty());
         if self.has_unsent() { self.send_acknowledgements(member).await } else { Ok(()) }
     }
 
@@ -167,10 +167,10 @@ impl<S: Stream> ShareSession<S> {
 
     async fn send_acknowledgements(&mut self, member: &ShareMember) -> Result<(), ClientError> {
         let count = self.unsent.len();
-        let partitions =
-            std::mem::take(&mut self.unsent).into_iter().map(|((id, partition_index), Runs(mut runs))| {
-                runs.sort_by_key(|(offsets, _)| offsets.start);
-                let batches = runs.into_iter().map(|(offsets, kind)| AcknowledgementBatch {
+        let partitions = std::mem::take(&mut self.unsent).into_iter().map(
+            |((id, partition_index), AckRanges(mut ack_ranges))| {
+                ack_ranges.sort_by_key(|(offsets, _)| offsets.start);
+                let batches = ack_ranges.into_iter().map(|(offsets, kind)| AcknowledgementBatch {
                     first_offset: offsets.start,
                     last_offset: offsets.end - 1,
                     acknowledge_types: vec![kind],
@@ -184,7 +184,8 @@ impl<S: Stream> ShareSession<S> {
                         ..Default::default()
                     },
                 )
-            });
+            },
+        );
         let request = ShareAcknowledgeRequest {
             group_id: Some(member.group.as_str().into()),
             member_id: Some(member.id.as_str().into()),

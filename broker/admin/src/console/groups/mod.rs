@@ -17,11 +17,11 @@ use broker_http::kafka::Operator;
 
 /// `GET /v1/groups`: `search`, `state`, `from`, `limit`
 pub(crate) async fn list(operator: Operator<'_>, request: &Request) -> Result<Response, Response> {
-    let window = PageRequest::from_query(&request.query)?;
+    let page_request = PageRequest::from_query(&request.query)?;
     let view = operator.view().await?;
     let client = operator.client();
     let groups = client.list_groups_on(&view.active_ids(), &[], &[]).await;
-    let page = window.page(
+    let page = page_request.page(
         groups.found.iter().filter(|group| matches_id_and_state(&request.query, &group.id, &group.state)),
     );
     // Lag is computed only for the groups on this page.
@@ -40,7 +40,7 @@ pub(crate) async fn list_for_topic(
     name: &str,
 ) -> Result<Response, Response> {
     const GROUP_BATCH_SIZE: usize = 500;
-    let (window, client, mut view) =
+    let (page_request, client, mut view) =
         (PageRequest::from_query(&request.query)?, operator.client(), operator.view().await?);
     view.topics = [operator.topic(name).await?].into();
     let (groups, mut rows) = (client.list_groups_on(&view.active_ids(), &[], &[]).await, Vec::new());
@@ -52,7 +52,7 @@ pub(crate) async fn list_for_topic(
             rows.extend((!lags.is_empty()).then(|| listing_json(group, Some(&lags))));
         }
     }
-    Ok(Response::json(&window.page(rows).with_failed_brokers(groups.failed_brokers())))
+    Ok(Response::json(&page_request.page(rows).with_failed_brokers(groups.failed_brokers())))
 }
 
 fn listing_json(group: &kafka_client::GroupListing, lags: Option<&lag::Lags>) -> Value {
@@ -70,7 +70,7 @@ fn listing_json(group: &kafka_client::GroupListing, lags: Option<&lag::Lags>) ->
 /// `GET /v1/group?id=…`: members, committed offsets and lag; `from` and `limit` select the offsets
 pub(crate) async fn describe(operator: Operator<'_>, request: &Request) -> Result<Response, Response> {
     let id = request.query.required("id")?;
-    let window = PageRequest::from_query(&request.query)?;
+    let page_request = PageRequest::from_query(&request.query)?;
     let (Operator { admin, caller }, mut group) = (operator, operator.client().describe_group(id).await?);
     // The coordinator does not parse the assignments of classic groups, so they are filtered here.
     group
@@ -78,8 +78,8 @@ pub(crate) async fn describe(operator: Operator<'_>, request: &Request) -> Resul
         .iter_mut()
         .for_each(|member| member.assignment.retain(|topic, _| caller.may_describe_topic(topic)));
     let (total_lag, mut body) = match group.is_share() {
-        true => share::details(operator, &group, window).await?,
-        false => consumer_details(operator, &group, window).await?,
+        true => share::details(operator, &group, page_request).await?,
+        false => consumer_details(operator, &group, page_request).await?,
     };
     // The history is the sum over all topics.
     let sees_all = |lags: lag::Lags| lags.keys().all(|partition| caller.may_describe_topic(&partition.topic));
@@ -103,7 +103,7 @@ pub(crate) async fn describe(operator: Operator<'_>, request: &Request) -> Resul
 async fn consumer_details(
     operator: Operator<'_>,
     group: &GroupDescription,
-    window: PageRequest,
+    page_request: PageRequest,
 ) -> Result<(i64, Value), Response> {
     let client = operator.client();
     let committed = client.committed(&group.id).await?;
@@ -111,20 +111,21 @@ async fn consumer_details(
     let logs =
         client.log_ranges(&broker_http::kafka::leaders(&operator.view().await?, progress.keys())).await;
     let lags = lag::lags(progress, &logs.found);
-    let offsets = window.page(&lags).with_failed_brokers(logs.failed_brokers()).map(|(partition, lag)| {
-        let (log, owner) = (logs.found.get(partition), group.owner(partition));
-        json!({
-            "topic": partition.topic,
-            "partition": partition.partition,
-            "committed": committed.get(partition).map(|commit| commit.offset),
-            "metadata": committed.get(partition).map_or("", |commit| &commit.metadata),
-            "start_offset": log.map(|log| log.start),
-            "end_offset": log.map(|log| log.end),
-            "lag": lag,
-            "client_id": owner.map(|member| &member.client_id),
-            "host": owner.map(|member| &member.client_host),
-        })
-    });
+    let offsets =
+        page_request.page(&lags).with_failed_brokers(logs.failed_brokers()).map(|(partition, lag)| {
+            let (log, owner) = (logs.found.get(partition), group.owner(partition));
+            json!({
+                "topic": partition.topic,
+                "partition": partition.partition,
+                "committed": committed.get(partition).map(|commit| commit.offset),
+                "metadata": committed.get(partition).map_or("", |commit| &commit.metadata),
+                "start_offset": log.map(|log| log.start),
+                "end_offset": log.map(|log| log.end),
+                "lag": lag,
+                "client_id": owner.map(|member| &member.client_id),
+                "host": owner.map(|member| &member.client_host),
+            })
+        });
     Ok((lag::total(&lags), json!({ "offsets": offsets, "is_lag_complete": lag::is_complete(&lags) })))
 }
 

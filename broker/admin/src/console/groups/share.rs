@@ -14,7 +14,7 @@ use broker_http::kafka::Operator;
 pub(crate) async fn details(
     operator: Operator<'_>,
     group: &GroupDescription,
-    window: PageRequest,
+    page_request: PageRequest,
 ) -> Result<(i64, Value), Response> {
     let client = operator.client();
     let offsets = client.share_offsets(&group.id).await?;
@@ -22,7 +22,7 @@ pub(crate) async fn details(
     // permissions.
     let configs = Operator::node(operator.admin).client().share_configs(&group.id).await?;
     let partitions: BTreeSet<_> = offsets.0.keys().cloned().chain(group.assigned()).collect();
-    let page = window.page(&partitions);
+    let page = page_request.page(&partitions);
     let logs = client.log_ranges(&kafka::leaders(&operator.view().await?, page.items.iter().copied())).await;
     let page = page.with_failed_brokers(logs.failed_brokers()).map(|partition| {
         let (log, offset) = (logs.found.get(partition), offsets.get(partition));

@@ -52,7 +52,7 @@ pub(crate) struct ScanResult {
     pub bytes_scanned: u64,
     pub error: Option<String>,
     /// Set if `error` was caused by a memory limit.
-    pub shortage: Option<LimitError>,
+    pub limit_error: Option<LimitError>,
 }
 
 /// Reads and searches one topic.
@@ -145,7 +145,7 @@ impl<M: AsyncFn(&[Record<'_>]) -> DecodeResult> Scanner<'_, M> {
             records_scanned: 0,
             bytes_scanned: 0,
             error: None,
-            shortage: None,
+            limit_error: None,
         };
         match data.error {
             ErrorCode::NONE => {}
@@ -157,10 +157,10 @@ impl<M: AsyncFn(&[Record<'_>]) -> DecodeResult> Scanner<'_, M> {
             ErrorCode::OFFSET_OUT_OF_RANGE => scan.is_end = true,
             // The batch's last offset is unknown, so advance by one.
             kafka::BATCH_TOO_LARGE => {
-                let shortage = limits::item_too_large();
+                let limit_error = limits::item_too_large();
                 scan.error =
-                    Some(format!("cannot read the record batch with offset {}: {shortage}", range.from));
-                (scan.next, scan.shortage) = (range.from + 1, Some(shortage));
+                    Some(format!("cannot read the record batch with offset {}: {limit_error}", range.from));
+                (scan.next, scan.limit_error) = (range.from + 1, Some(limit_error));
             }
             code => scan.error = Some(code.message().to_owned()),
         }
@@ -195,11 +195,11 @@ impl<M: AsyncFn(&[Record<'_>]) -> DecodeResult> Scanner<'_, M> {
                         "cannot read the record batch at offset {}: {error}",
                         batch.base_offset()
                     ));
-                    if let PayloadError::Memory(shortage) = error {
-                        scan.shortage = Some(shortage);
+                    if let PayloadError::Memory(limit_error) = error {
+                        scan.limit_error = Some(limit_error);
                     }
                     // A later request can read this batch, so it is not skipped.
-                    if matches!(scan.shortage, Some(LimitError::Exhausted(_))) {
+                    if matches!(scan.limit_error, Some(LimitError::Exhausted(_))) {
                         return scan;
                     }
                     scan.next = scan.next.max(batch.next_offset().min(range.until));

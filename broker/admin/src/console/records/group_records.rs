@@ -17,7 +17,7 @@ macro_rules! fields {
     ($record:expr; $($kind:ident($($key:ident),*; $($value:ident $(: $list:ident)?),*);)*) => {
         match $record {
             $(GroupRecord::$kind(key, value) => Some((
-                json!({ "type": stringify!($kind), $(stringify!($key): key.$key.shown()),* }),
+                json!({ "type": stringify!($kind), $(stringify!($key): key.$key.to_json()),* }),
                 value.map(|value| json!({ $(stringify!($value): value.$value$(.$list())?),* })),
             )),)*
             GroupRecord::Unknown { .. } => None,
@@ -26,23 +26,23 @@ macro_rules! fields {
 }
 
 trait KeyField {
-    fn shown(&self) -> Value;
+    fn to_json(&self) -> Value;
 }
 
 impl KeyField for std::borrow::Cow<'_, str> {
-    fn shown(&self) -> Value {
+    fn to_json(&self) -> Value {
         json!(self)
     }
 }
 
 impl KeyField for i32 {
-    fn shown(&self) -> Value {
+    fn to_json(&self) -> Value {
         json!(self)
     }
 }
 
 impl KeyField for uuid::Uuid {
-    fn shown(&self) -> Value {
+    fn to_json(&self) -> Value {
         protocol::uuid_text(*self).into()
     }
 }

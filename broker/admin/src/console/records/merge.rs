@@ -318,7 +318,7 @@ mod tests {
             records_scanned: 0,
             bytes_scanned: 0,
             error: None,
-            shortage: None,
+            limit_error: None,
         }
     }
 

@@ -147,8 +147,8 @@ pub(crate) async fn get(
         .fetch(leader, &[range])
         .await?;
     let scan = scans.into_iter().next().ok_or_else(missing)?;
-    let shortage = scan.shortage.map_or_else(missing, Response::from);
-    let RenderedRecord { content, .. } = scan.matches.into_iter().next().ok_or(shortage)?;
+    let error = scan.limit_error.map_or_else(missing, Response::from);
+    let RenderedRecord { content, .. } = scan.matches.into_iter().next().ok_or(error)?;
     let mut content = content.ok_or_else(|| Response::error(404, "the requested key or value is null"))?;
     if format == OutputFormat::Full {
         content.push(b'\n');

@@ -14,7 +14,7 @@ use broker_http::kafka::Operator;
 
 /// `GET /v1/transactions/hanging`: `idle` (seconds since the producer's last write), `from`, `limit`
 pub(crate) async fn list(operator: Operator<'_>, request: &Request) -> Result<Response, Response> {
-    let window = PageRequest::from_query(&request.query)?;
+    let page_request = PageRequest::from_query(&request.query)?;
     let idle_seconds: u32 =
         request.query.number("idle")?.unwrap_or(kafka_client::DEFAULT_HANGING_IDLE_SECONDS);
     let idle_since_ms = wall_clock_ms().0 - i64::from(idle_seconds) * 1000;
@@ -24,7 +24,7 @@ pub(crate) async fn list(operator: Operator<'_>, request: &Request) -> Result<Re
         .hanging_transactions(&kafka::all_leaders(&view), idle_since_ms)
         .await
         .map_err(coordinators_unavailable)?;
-    let page = window.page(&hanging.found);
+    let page = page_request.page(&hanging.found);
     let partitions: BTreeSet<&TopicPartition> =
         page.items.iter().map(|transaction| &transaction.partition).collect();
     let ends = client.list_offsets(&kafka::leaders(&view, partitions), OffsetSpec::Latest).await.found;

@@ -86,7 +86,7 @@ pub(crate) fn to_copy(
             // retains.
             Some(current) if current.is_override => deletes_sooner(name, &current.value, value),
             // An override must also survive later changes of the target cluster's defaults.
-            Some(_) if config.is_own => true,
+            Some(_) if config.is_override => true,
             Some(current) => current.value != value && !is_more_durable(name, &current.value, value),
         };
         is_needed.then(|| ConfigToCopy {
@@ -134,7 +134,7 @@ mod tests {
             name: name.to_owned(),
             value: Some(value.to_owned()),
             source,
-            is_own: source == "topic",
+            is_override: source == "topic",
             is_read_only: false,
             is_sensitive: false,
             kind: "unknown",

@@ -46,7 +46,7 @@ fn copy(source: &mut Client, target: &mut Client, group: &str) -> Result<(), Cli
         Err(error) if error.code() == Some(ErrorCode::INVALID_REQUEST) => return Ok(()),
         outcome => outcome?,
     };
-    configs.retain(|config| config.is_own);
+    configs.retain(|config| config.is_override);
     if configs.is_empty() {
         return Ok(());
     }
@@ -55,7 +55,7 @@ fn copy(source: &mut Client, target: &mut Client, group: &str) -> Result<(), Cli
     for (name, value) in configs.into_iter().filter_map(|config| Some((config.name, config.value?))) {
         match current
             .iter()
-            .find(|entry| entry.is_own && entry.name == name)
+            .find(|entry| entry.is_override && entry.name == name)
             .and_then(|entry| entry.value.as_ref())
         {
             Some(existing) if *existing != value => {

@@ -206,7 +206,7 @@ pub(crate) fn configs_to_copy(
         }
         _ => {
             let current = |config: ConfigEntry| {
-                Some((config.name, TargetConfig { value: config.value?, is_override: config.is_own }))
+                Some((config.name, TargetConfig { value: config.value?, is_override: config.is_override }))
             };
             target_client.describe_configs(&resource, false)?.into_iter().filter_map(current).collect()
         }

@@ -143,7 +143,7 @@ fn config_overrides(
         }
         entries => entries?,
     };
-    let overrides = entries.into_iter().filter(|entry| entry.is_own);
+    let overrides = entries.into_iter().filter(|entry| entry.is_override);
     Ok(overrides.map(|entry| (entry.name, entry.value.unwrap_or_else(|| "(sensitive)".to_owned()))).collect())
 }
 
