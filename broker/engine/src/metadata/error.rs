@@ -11,7 +11,7 @@ pub enum ControllerError {
     #[error(transparent)]
     Rejected(#[from] CoordError),
     /// A fatal error, such as a failure of the metadata log or a shard's disk. The broker is about to stop.
-    #[error("cannot write the metadata log: {0}")]
+    #[error("fatal metadata error: {0}")]
     Failed(String),
     /// This node is not the active controller. The command may or may not take effect.
     #[error("this node is not, or is no longer, the active controller")]

@@ -7,7 +7,7 @@ use storage::StoreStats;
 pub fn collect(shard: &str, stats: &StoreStats, appends_waiting: usize, samples: &mut Samples) {
     let labels = [("shard", shard)];
     let gauges = [
-        ("log_partitions", "Partitions.", stats.partitions as f64),
+        ("log_partitions", "Partition replicas on the shard.", stats.partitions as f64),
         (
             "log_offline_partitions",
             "Partitions that are offline because of corruption.",
@@ -18,7 +18,7 @@ pub fn collect(shard: &str, stats: &StoreStats, appends_waiting: usize, samples:
             "Partitions that lack records until they are repaired.",
             stats.damaged_partitions as f64,
         ),
-        ("log_bytes", "Total size of all partitions, in bytes.", stats.log_bytes as f64),
+        ("log_bytes", "Total size of the shard's partitions, in bytes.", stats.log_bytes as f64),
         ("cache_bytes", "Size of the cache of recent batches, in bytes.", stats.cache_bytes as f64),
         ("cache_pinned_bytes", "Cached bytes not yet flushed to segments.", stats.pinned_bytes as f64),
         ("read_ahead_bytes", "Read-ahead bytes in memory or being read.", stats.read_ahead_bytes as f64),
@@ -85,7 +85,7 @@ pub fn collect(shard: &str, stats: &StoreStats, appends_waiting: usize, samples:
     let cleaner = [
         (
             "max_dirty_percent",
-            "Highest dirty ratio of any compacted log, in percent.",
+            "Highest dirty ratio of the shard's compacted logs, in percent.",
             100.0 * stats.max_dirty_ratio,
         ),
         (

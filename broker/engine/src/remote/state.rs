@@ -277,7 +277,11 @@ impl<H: Host> RemoteState<H> {
             ),
             ("broker_remote_packed_bytes_total", "Bytes uploaded for restore points.", &self.packed_bytes),
             ("broker_remote_compactions_total", "Compaction passes over tiered logs.", &self.compactions),
-            ("broker_remote_failures_total", "Failed uploads, downloads and deletions.", &self.failures),
+            (
+                "broker_remote_failures_total",
+                "Failed tiered storage operations, such as uploads, downloads and deletions.",
+                &self.failures,
+            ),
         ] {
             samples.counter(name, help, &labels, counter.get());
         }
@@ -304,7 +308,7 @@ impl<H: Host> RemoteState<H> {
             ),
             (
                 "broker_remote_upload_lag_bytes",
-                "Bytes of tiered partitions led by this broker that are not in the bucket.",
+                "Bytes not yet in the bucket, of the tiered partitions that the shard leads.",
                 writers.values().map(|writer| writer.untiered_bytes()).sum(),
             ),
             ("broker_remote_memory_used_bytes", "Memory of uploads and downloads, in bytes.", memory),

@@ -140,20 +140,20 @@ pub fn collect_lags(shard: &str, host: &impl Host, samples: &mut Samples) {
         let labels = [("follower", follower.as_str()), ("shard", shard)];
         samples.gauge(
             "broker_replication_follower_max_lag",
-            "Maximum lag of the follower over the partitions that this broker leads, in records.",
+            "Maximum lag of the follower over the partitions that the shard leads, in records.",
             &labels,
             lag.records as f64,
         );
         samples.gauge(
             "broker_replication_follower_max_behind_ms",
-            "Maximum time since the follower was last caught up, over the partitions that this broker leads, in ms.",
+            "Maximum time since the follower was last caught up, over the partitions that the shard leads, in ms.",
             &labels,
             lag.behind_ms as f64,
         );
     }
     samples.gauge(
         "kafka_server_replicafetchermanager_max_lag",
-        "Maximum lag over the partitions that this broker follows, in records, as last reported by their leaders.",
+        "Maximum lag over the partitions that the shard follows, in records, as last reported by their leaders.",
         &[("shard", shard)],
         own_lag as f64,
     );

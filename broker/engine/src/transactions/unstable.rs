@@ -57,13 +57,13 @@ impl<H: Host> Transactions<H> {
         let labels = [("shard", shard)];
         samples.gauge(
             "broker_open_transaction_max_age_ms",
-            "Age of the oldest open transaction in the partitions that this broker leads, in ms.",
+            "Age of the oldest open transaction in the partitions that the shard leads, in ms.",
             &labels,
             max_age_ms as f64,
         );
         samples.gauge(
             "broker_last_stable_offset_max_lag",
-            "Largest gap between the last stable offset and the high watermark in the partitions that this broker leads.",
+            "Largest gap between the last stable offset and the high watermark in the partitions that the shard leads.",
             &labels,
             max_lso_lag as f64,
         );

@@ -34,9 +34,9 @@ impl<H: CoordinatorHost<ZnodeCoordinator>> Znodes<H> {
             let mut gauge = |name, help, value: usize| samples.gauge(name, help, &[], value as f64);
             gauge("broker_znodes", "Znodes in the tree.", stats.nodes);
             gauge("broker_znode_bytes", "Estimated memory used by the znode tree, in bytes.", stats.bytes);
-            gauge("broker_znode_sessions", "Sessions.", stats.sessions);
+            gauge("broker_znode_sessions", "Open ZooKeeper sessions.", stats.sessions);
             gauge("broker_znode_ephemeral", "Ephemeral znodes.", stats.ephemeral);
-            gauge("broker_znode_watches", "Watches.", stats.watches);
+            gauge("broker_znode_watches", "Registered ZooKeeper watches.", stats.watches);
             samples.counter(
                 "broker_znode_requests_total",
                 "ZooKeeper requests processed.",
@@ -47,7 +47,7 @@ impl<H: CoordinatorHost<ZnodeCoordinator>> Znodes<H> {
         if missing > 0 {
             samples.gauge(
                 "broker_znode_trees_missing",
-                "1 if this broker should host the znode tree but does not.",
+                "1 if the shard should host the znode tree but does not.",
                 &labels,
                 missing as f64,
             );

@@ -162,7 +162,7 @@ impl Call {
     fn assert_permission_declared(&self, operation: Operation, resource_type: ResourceType) {
         debug_assert!(
             self.spec.permissions.contains(&RequiredPermission { operation, resource_type }),
-            "the row of {} lacks {operation} on {resource_type}",
+            "the request table entry for {} lacks {operation} on {resource_type}",
             self.key.name()
         );
     }

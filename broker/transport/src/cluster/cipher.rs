@@ -85,7 +85,7 @@ impl LinkKeys {
     /// Returns a server and a client session, before their handshake.
     #[cfg(test)]
     pub fn sessions(&self) -> (Session<UnbufferedServerConnection>, Session<UnbufferedClientConnection>) {
-        let name = ServerName::try_from("node.cluster").expect("a name");
+        let name = ServerName::try_from("node.cluster").expect("a valid DNS name");
         let client = UnbufferedClientConnection::new(Arc::clone(&self.client), name).expect("a session");
         let server = UnbufferedServerConnection::new(Arc::clone(&self.server)).expect("a session");
         (Session::new(server), Session::new(client))
@@ -246,7 +246,7 @@ impl HandshakeStream {
         keys: &LinkKeys,
     ) -> Result<HandshakeStream, LinkError> {
         // rustls requires a server name, but it is not verified.
-        let name = ServerName::try_from("node.cluster").expect("a name");
+        let name = ServerName::try_from("node.cluster").expect("a valid DNS name");
         let session = UnbufferedClientConnection::new(Arc::clone(&keys.client), name);
         let session = session.map_err(|error| LinkError::ProtocolViolation(error.to_string()))?;
         let mut connection = HandshakeStream {

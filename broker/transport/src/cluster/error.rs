@@ -76,7 +76,7 @@ pub enum HandshakeVerdict {
 impl fmt::Display for HandshakeVerdict {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            HandshakeVerdict::Accepted => "welcome",
+            HandshakeVerdict::Accepted => "accepted",
             HandshakeVerdict::WrongCluster => "the nodes belong to different clusters",
             HandshakeVerdict::WrongNode => {
                 "the address belongs to a different node, or both nodes have the same node_id"

@@ -211,7 +211,8 @@ impl Transcript {
 
     /// Encodes the welcome message: the verdict and the acceptor's proof.
     pub(crate) fn welcome(&self, secret: &Secret, verdict: HandshakeVerdict) -> [u8; WELCOME_BYTES] {
-        let code = VERDICTS.iter().position(|known| *known == verdict).expect("all are listed") as u8;
+        let code =
+            VERDICTS.iter().position(|known| *known == verdict).expect("every verdict has a code") as u8;
         let mut welcome = [code; WELCOME_BYTES];
         welcome[1..]
             .copy_from_slice(&secret.proof(ACCEPTOR, &[&self.hello, &self.challenge, &self.key, &[code]]));

@@ -155,7 +155,7 @@ impl Cluster {
         );
         samples.counter(
             "broker_links_refused_total",
-            "Link attempts rejected because of a wrong secret, a wrong cluster id or a protocol violation.",
+            "Incoming links rejected, for example because of a wrong secret, a timeout or too many handshakes.",
             &labels,
             rejected.get(),
         );

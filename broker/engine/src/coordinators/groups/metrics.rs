@@ -114,7 +114,7 @@ impl<H: Host> Groups<H> {
                 "Group state changes that could not be appended.",
                 &common.rejected_appends,
             ),
-            ("partition_load_total", "Partitions loaded.", &common.loads),
+            ("partition_load_total", "Attempts to load a partition, including failed ones.", &common.loads),
             (
                 "partition_load_time_ms_total",
                 "Total time spent loading partitions, in ms.",

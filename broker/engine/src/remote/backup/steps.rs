@@ -118,7 +118,7 @@ async fn execute<H: RemoteHost>(host: Rc<H>, token: u64, step: Step) -> Report {
         Step::AbortTransactions(id) => Some(tail::abort_on_shard(&host, id).await),
         Step::Flush(topic_id) => Some(clone::flush(&*host, token, topic_id)),
     };
-    report.unwrap_or_else(|| Report::failed("the cuts took too long"))
+    report.unwrap_or_else(|| Report::failed("the attempt to create a restore point timed out"))
 }
 
 fn has_running_job(host: &impl RemoteHost) -> bool {
