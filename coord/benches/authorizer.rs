@@ -38,19 +38,20 @@ const HOST: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
 
 #[divan::bench(args = USERS)]
 fn uncached(bencher: Bencher, users: usize) {
-    let (acls, rules, principal) = (acls(users), AuthorizerConfig::default(), Principal::user("0"));
+    let (acls, config, principal) = (acls(users), AuthorizerConfig::default(), Principal::user("0"));
     let requester = Requester { principal: &principal, host: HOST };
-    bencher.bench_local(|| decide(black_box(&acls), &rules, requester, black_box(ACTION)).is_allowed());
+    bencher.bench_local(|| decide(black_box(&acls), &config, requester, black_box(ACTION)).is_allowed());
 }
 
 #[divan::bench(args = USERS)]
 fn cached(bencher: Bencher, users: usize) {
-    let (acls, rules, principal) = (acls(users), Arc::new(AuthorizerConfig::default()), Principal::user("0"));
+    let (acls, config, principal) =
+        (acls(users), Arc::new(AuthorizerConfig::default()), Principal::user("0"));
     let requester = Requester { principal: &principal, host: HOST };
-    let is_allowed = || decide(&acls, &rules, requester, ACTION).is_allowed();
+    let is_allowed = || decide(&acls, &config, requester, ACTION).is_allowed();
     let mut cache = AuthorizationCache::default();
     bencher
-        .bench_local(|| cache.authorize(black_box(&acls), &rules, requester, black_box(ACTION), is_allowed));
+        .bench_local(|| cache.authorize(black_box(&acls), &config, requester, black_box(ACTION), is_allowed));
 }
 
 fn main() {

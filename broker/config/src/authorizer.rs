@@ -1,8 +1,8 @@
-//! The authorizer rules in effect on a node.
+//! The authorizer config in effect on a node.
 //!
 //! ACLs are a property of the cluster: once one registered broker enforces them, every node does, including
-//! controller-only nodes. A node whose own settings enable the authorizer uses its own rules. Any other node
-//! inherits the intersection of the rules of all enforcing brokers.
+//! controller-only nodes. A node whose own settings enable the authorizer uses its own config. Any other node
+//! inherits the intersection of the configs of all enforcing brokers.
 //!
 //! `broker_server::access::discovery` stores each broker's settings in the metadata log as JSON, in a
 //! `ResourceConfig` record of type BROKER_LOGGER. Logger levels are never stored, so every release replays
@@ -51,7 +51,7 @@ pub struct RecordedSettings {
 impl AuthorizerSettings {
     pub fn from_config(config: &Config) -> AuthorizerSettings {
         AuthorizerSettings {
-            is_enabled: config.authorizer_rules().is_some(),
+            is_enabled: config.authorizer_config().is_some(),
             super_users: config.super_users.0.iter().map(Principal::to_string).collect(),
             allow_everyone_if_no_acl_found: config.allow_everyone_if_no_acl_found,
             requires_authentication: config.requires_authentication(),
@@ -59,32 +59,32 @@ impl AuthorizerSettings {
         }
     }
 
-    /// The rules of `node`, which has these settings; `None` if ACLs are not enforced.
-    pub fn rules(&self, node: BrokerId, image: &MetadataImage) -> Option<AuthorizerConfig> {
+    /// The authorizer config of `node`, which has these settings; `None` if ACLs are not enforced.
+    pub fn resolve(&self, node: BrokerId, image: &MetadataImage) -> Option<AuthorizerConfig> {
         if self.is_enabled {
-            return Some(self.own_rules());
+            return Some(self.own_config());
         }
         let others = image.brokers().filter(|broker| broker.id != node);
         let recorded = others.filter_map(|broker| RecordedSettings::read(image, broker.id));
         let enforcing = recorded.filter(|recorded| recorded.settings.is_enabled);
-        let mut rules = enforcing.map(|recorded| recorded.settings.own_rules()).reduce(strictest)?;
-        rules.super_users.extend(self.own_rules().super_users);
-        Some(rules)
+        let mut resolved = enforcing.map(|recorded| recorded.settings.own_config()).reduce(strictest)?;
+        resolved.super_users.extend(self.own_config().super_users);
+        Some(resolved)
     }
 
-    /// The rules of a controller-only node that inherits none. Such a node must not give unrestricted access
-    /// to a secured cluster.
-    pub fn controller_rules(&self, image: &MetadataImage) -> Option<AuthorizerConfig> {
+    /// The authorizer config of a controller-only node that inherits none. Such a node must not give
+    /// unrestricted access to a secured cluster.
+    pub fn controller_config(&self, image: &MetadataImage) -> Option<AuthorizerConfig> {
         let must_deny = has_unknown_secured_broker(image)
             || (!self.is_explicitly_disabled && all_brokers_require_authentication(image));
         must_deny.then(|| self.deny_by_default())
     }
 
     fn deny_by_default(&self) -> AuthorizerConfig {
-        AuthorizerConfig { allow_everyone_if_no_acl_found: false, ..self.own_rules() }
+        AuthorizerConfig { allow_everyone_if_no_acl_found: false, ..self.own_config() }
     }
 
-    fn own_rules(&self) -> AuthorizerConfig {
+    fn own_config(&self) -> AuthorizerConfig {
         AuthorizerConfig {
             super_users: self.super_users.iter().filter_map(|name| Principal::parse(name)).collect(),
             allow_everyone_if_no_acl_found: self.allow_everyone_if_no_acl_found,
@@ -123,8 +123,8 @@ impl RecordedSettings {
     }
 }
 
-/// Whether the result of [`effective_rules`] may change with this record.
-pub fn affects_rules(record: &MetadataRecord) -> bool {
+/// Whether the result of [`effective_authorizer_config`] may change with this record.
+pub fn affects_authorizer(record: &MetadataRecord) -> bool {
     matches!(
         record,
         MetadataRecord::RegisterBroker(_)
@@ -133,11 +133,15 @@ pub fn affects_rules(record: &MetadataRecord) -> bool {
     )
 }
 
-/// The rules for clients of the node with this configuration; `None` if it does not enforce ACLs.
-pub fn effective_rules(config: &Config, image: &MetadataImage) -> Option<AuthorizerConfig> {
+/// The authorizer config for clients of the node with this configuration; `None` if it does not enforce ACLs.
+pub fn effective_authorizer_config(config: &Config, image: &MetadataImage) -> Option<AuthorizerConfig> {
     let settings = AuthorizerSettings::from_config(config);
-    let rules = settings.rules(BrokerId(config.node_id), image);
-    if config.process_roles.broker() { rules } else { rules.or_else(|| settings.controller_rules(image)) }
+    let resolved = settings.resolve(BrokerId(config.node_id), image);
+    if config.process_roles.broker() {
+        resolved
+    } else {
+        resolved.or_else(|| settings.controller_config(image))
+    }
 }
 
 /// Whether a broker may enforce ACLs, and its settings are not recorded: it is new, or the active controller
@@ -160,12 +164,12 @@ fn all_brokers_require_authentication(image: &MetadataImage) -> bool {
     image.brokers().len() > 0 && image.brokers().all(requires)
 }
 
-/// The rules for changes from other hosts on a controller-only node that has no broker to inherit security
-/// settings from yet; `None` on any other node.
-pub fn rules_before_first_broker(config: &Config, image: &MetadataImage) -> Option<AuthorizerConfig> {
+/// The authorizer config for changes from other hosts on a controller-only node that has no broker to inherit
+/// security settings from yet; `None` on any other node.
+pub fn config_before_first_broker(config: &Config, image: &MetadataImage) -> Option<AuthorizerConfig> {
     let is_waiting = !config.process_roles.broker()
         && config.authorizer_class_name == Authorizer::Auto
-        && config.authorizer_rules().is_none()
+        && config.authorizer_config().is_none()
         && image.brokers().len() == 0;
     is_waiting.then(|| AuthorizerSettings::from_config(config).deny_by_default())
 }

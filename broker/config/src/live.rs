@@ -15,7 +15,7 @@ use coord::security::AuthorizerConfig;
 use coord::security::mapping::SubjectMapping;
 
 use crate::Config;
-use crate::authorizer::effective_rules;
+use crate::authorizer::effective_authorizer_config;
 use crate::kafka_names::{self, ALL_BROKERS};
 
 const LOGGER: &str = "broker::shard::live";
@@ -35,7 +35,7 @@ pub struct LiveConfig {
     pub zookeeper: Config,
     /// Maps the subjects of client certificates to principal names.
     pub subject_mapping: SubjectMapping,
-    /// The authorizer's rules, this node's own or inherited from the cluster's brokers; `None` if ACLs are
+    /// The authorizer config, this node's own or inherited from the cluster's brokers; `None` if ACLs are
     /// not enforced.
     pub authorizer: Option<Arc<AuthorizerConfig>>,
 }
@@ -66,7 +66,7 @@ impl LiveConfig {
             broker_log::warn!(problem = problem.to_string(), "ignoring invalid dynamic topic defaults");
             TopicDefaults::from_properties(&static_config.topic_defaults).unwrap_or_default()
         });
-        let authorizer = effective_rules(&config, image).map(Arc::new);
+        let authorizer = effective_authorizer_config(&config, image).map(Arc::new);
         let listeners = config.client_listeners().unwrap_or_default();
         let listeners = listeners
             .iter()

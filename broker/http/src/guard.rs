@@ -9,7 +9,7 @@
 //!
 //! The `Host` check also covers the routes outside the console: see [`check_host`].
 
-use broker_config::authorizer::effective_rules;
+use broker_config::authorizer::effective_authorizer_config;
 use broker_config::console::Console;
 use broker_engine::controller::CONTROLLER_SHARD;
 use coord::security::Principal;
@@ -173,7 +173,7 @@ async fn identify_in_console(admin: &Admin, request: &Request) -> Result<Caller,
 /// Whether ACLs are enforced now; in a cluster that can change while the node runs.
 async fn enforces_acls(admin: &Admin) -> bool {
     let enforces = admin.shards.call(CONTROLLER_SHARD, |shard| {
-        std::future::ready(effective_rules(shard.config(), &shard.image()).is_some())
+        std::future::ready(effective_authorizer_config(shard.config(), &shard.image()).is_some())
     });
     enforces.await
 }

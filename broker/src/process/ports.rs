@@ -80,8 +80,8 @@ fn listener_row(config: &Config, listener: &Listener, address: String) -> Row {
         (None, Some(sasl)) => sasl,
         (certificate, None) => certificate.unwrap_or("none").to_owned(),
     };
-    let acls = match config.authorizer_rules() {
-        Some(rules) if rules.allow_everyone_if_no_acl_found => "yes (allow if no ACL is found)",
+    let acls = match config.authorizer_config() {
+        Some(authorizer) if authorizer.allow_everyone_if_no_acl_found => "yes (allow if no ACL is found)",
         Some(_) => "yes",
         None if !config.is_clustered() => "no",
         None => "if any broker enforces them",
@@ -139,7 +139,7 @@ fn http_rows(config: &Config, info: Option<&BrokerInfo>) -> Vec<Row> {
 fn admin_authentication(config: &Config) -> &'static str {
     match config.admin_token_file {
         Some(_) => "bearer token",
-        None if config.console == Console::Off || config.authorizer_rules().is_some() => "none (no console)",
+        None if config.console == Console::Off || config.authorizer_config().is_some() => "none (no console)",
         None => "none (console for this host only)",
     }
 }

@@ -113,7 +113,7 @@ impl Harness {
         self.next_token += 1;
         let token = ReplyToken(self.next_token);
         let (principal, acls) = (self.principal.clone(), Acls::default());
-        let rules = AuthorizerConfig {
+        let config = AuthorizerConfig {
             super_users: principal.iter().cloned().collect(),
             allow_everyone_if_no_acl_found: false,
         };
@@ -123,7 +123,7 @@ impl Harness {
             client_host: "/127.0.0.1",
             rights: principal.as_ref().map(|principal| AccessRights {
                 acls: &acls,
-                rules: &rules,
+                config: &config,
                 requester: Requester { principal, host: [127, 0, 0, 1].into() },
             }),
             now: self.now(),

@@ -134,7 +134,7 @@ impl Config {
     pub fn is_secured(&self) -> bool {
         let mut listeners =
             self.client_listeners().unwrap_or_default().into_iter().chain(self.zookeeper_listener());
-        self.authorizer_rules().is_some()
+        self.authorizer_config().is_some()
             || self.cluster_tls == ClusterTls::Required
             || listeners.any(|listener| listener.protocol != SecurityProtocol::Plaintext)
     }
@@ -149,8 +149,8 @@ impl Config {
         })
     }
 
-    /// The authorizer's rules; `None` if these settings do not enable it.
-    pub fn authorizer_rules(&self) -> Option<AuthorizerConfig> {
+    /// The authorizer config; `None` if these settings do not enable it.
+    pub fn authorizer_config(&self) -> Option<AuthorizerConfig> {
         let is_on = match self.authorizer_class_name {
             Authorizer::On => true,
             Authorizer::Off => false,
@@ -229,7 +229,7 @@ impl Config {
     /// unauthenticated port bypasses nothing.
     pub fn allows_anonymous_access(&self) -> bool {
         let is_plaintext = |listener: &Listener| listener.protocol == SecurityProtocol::Plaintext;
-        self.authorizer_rules().is_none()
+        self.authorizer_config().is_none()
             && !self.authenticates_clients()
             && self.client_listeners().is_ok_and(|listeners| listeners.first().is_some_and(is_plaintext))
     }
@@ -287,7 +287,7 @@ mod tests {
         let config = |listeners: &str, authorizer: &str| {
             let settings = [("listeners", listeners), ("authorizer.class.name", authorizer)];
             let settings = settings.map(|(name, value)| (name.to_owned(), value.to_owned()));
-            crate::load(None, std::iter::empty(), &settings).expect("accepted").authorizer_rules()
+            crate::load(None, std::iter::empty(), &settings).expect("accepted").authorizer_config()
         };
         assert_eq!(config("PLAINTEXT://h:1", "auto"), None);
         assert!(config("PLAINTEXT://h:1,SASL_PLAINTEXT://h:2", "auto").is_some());

@@ -24,9 +24,9 @@ impl Config {
                     .to_owned(),
             );
         }
-        let denies_all = self
-            .authorizer_rules()
-            .is_some_and(|rules| rules.super_users.is_empty() && !rules.allow_everyone_if_no_acl_found);
+        let denies_all = self.authorizer_config().is_some_and(|authorizer| {
+            authorizer.super_users.is_empty() && !authorizer.allow_everyone_if_no_acl_found
+        });
         if denies_all && self.authorizer_class_name == Authorizer::Auto {
             let names: Vec<&str> = listeners.iter().map(|listener| listener.name.as_str()).collect();
             warnings.push(format!(

@@ -163,7 +163,7 @@ pub fn tree_settings(config: &Config, memory_bytes: u64) -> ZnodeSettings {
     let settings = znode_settings(config);
     let share = usize::try_from(memory_bytes / MEMORY_DIVISOR).unwrap_or(usize::MAX);
     let memory_bytes = if config.zookeeper_memory.is_some() { settings.memory_bytes } else { share };
-    let protects_kafka = config.authorizer_rules().is_some() || config.authenticates_clients();
+    let protects_kafka = config.authorizer_config().is_some() || config.authenticates_clients();
     let reserve_bytes = (config.low_space_bytes.0 / RESERVE_DIVISOR).min(RESERVE_BYTES_MAX) as usize;
     ZnodeSettings { memory_bytes, reserve_bytes, protects_kafka, ..settings }
 }

@@ -6,7 +6,7 @@
 
 use std::rc::Rc;
 
-use broker_config::authorizer::affects_rules;
+use broker_config::authorizer::affects_authorizer;
 use coord::config::ConfigResourceType;
 use coord::metadata::{MetadataImage, MetadataRecord};
 use storage::StorageError;
@@ -58,7 +58,7 @@ pub async fn apply_records<H: MetadataHost>(
 
 fn affects_broker_config(record: &MetadataRecord) -> bool {
     matches!(record, MetadataRecord::ResourceConfig { resource_type: ConfigResourceType::Broker, .. })
-        || affects_rules(record)
+        || affects_authorizer(record)
 }
 
 /// The name of the topic that the record removes, if any.

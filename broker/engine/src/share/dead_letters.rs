@@ -168,10 +168,13 @@ fn authorize(
     target: &str,
 ) -> Result<(), DeadLetterError> {
     let image = host.image();
-    let (Some(owner), Some(rules)) = (&config.dead_letter_owner, host.acl_rules()) else { return Ok(()) };
+    let (Some(owner), Some(authorizer_config)) = (&config.dead_letter_owner, host.authorizer_config()) else {
+        return Ok(());
+    };
     let owner = DeadLetterOwner::parse(owner).ok_or(DeadLetterError::InvalidOwner)?;
     let target_exists = image.topic(target).is_some();
-    match owner.missing_permission(&image.security().acls, &rules, source, target, target_exists) {
+    match owner.missing_permission(&image.security().acls, &authorizer_config, source, target, target_exists)
+    {
         None => Ok(()),
         Some((operation, topic)) => {
             Err(DeadLetterError::Unauthorized { owner: owner.principal, operation, topic: topic.to_owned() })

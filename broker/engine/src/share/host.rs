@@ -22,8 +22,8 @@ pub trait ShareHost: TransactionHost + MetadataHost {
     fn offload<R: Send + 'static>(&self, job: impl FnOnce() -> R + Send + 'static)
     -> impl Future<Output = R>;
 
-    /// Returns the authorizer's rules, or `None` if ACLs are not enforced.
-    fn acl_rules(&self) -> Option<Arc<AuthorizerConfig>>;
+    /// Returns the authorizer config, or `None` if ACLs are not enforced.
+    fn authorizer_config(&self) -> Option<Arc<AuthorizerConfig>>;
 
     /// Checks a dead-letter topic's name against the broker's settings, and creates the topic if
     /// auto-creation is enabled.

@@ -153,7 +153,7 @@ impl Producer {
     ) -> Rc<PartitionQueue> {
         let session = &caller.session;
         let key = (
-            session.is_node,
+            session.is_privileged,
             session.principal.names().map(str::to_owned).collect(),
             session.client_address,
             topic.id,

@@ -45,7 +45,7 @@ pub(crate) async fn check(admin: &Admin, check: &BatchCheck) -> Result<(), Appen
     let mut validator = Validator {
         store: &admin.schemas,
         check,
-        enforces_acls: admin.logins.policy().await.rules.is_some(),
+        enforces_acls: admin.logins.policy().await.authorizer_config.is_some(),
         syncs: [Freshness::Current, Freshness::Proven].into_iter(),
     };
     let (mut records, mut record_errors) = (RecordIter::new(&batch, &payload).peekable(), Vec::new());

@@ -8,7 +8,9 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
-use broker_config::authorizer::{AuthorizerSettings, RecordedSettings, effective_rules, is_plaintext_only};
+use broker_config::authorizer::{
+    AuthorizerSettings, RecordedSettings, effective_authorizer_config, is_plaintext_only,
+};
 use broker_engine::controller::commands::submit;
 use broker_engine::controller::tasks::create_bootstrap_users;
 use broker_engine::links::rpc::{decode_response_frame, request_frame};
@@ -86,9 +88,9 @@ pub async fn run(shard: Rc<Shard>) {
     }
 }
 
-/// Returns the authorizer rules for a forwarded request. They are the sender's, so that the result does not
+/// Returns the authorizer config for a forwarded request. It is the sender's, so that the result does not
 /// depend on which controller is active. Runs on shard 0.
-pub async fn sender_rules(shard: &Rc<Shard>, sender: BrokerId) -> Option<AuthorizerConfig> {
+pub async fn sender_authorizer_config(shard: &Rc<Shard>, sender: BrokerId) -> Option<AuthorizerConfig> {
     let recorded = RecordedSettings::current(&shard.image(), sender);
     let settings = match recorded {
         Some(settings) => Some(settings),
@@ -96,13 +98,13 @@ pub async fn sender_rules(shard: &Rc<Shard>, sender: BrokerId) -> Option<Authori
     };
     let image = shard.image();
     let settings = settings.or_else(|| Some(RecordedSettings::read(&image, sender)?.settings));
-    let Some(settings) = settings else { return effective_rules(shard.config(), &image) };
+    let Some(settings) = settings else { return effective_authorizer_config(shard.config(), &image) };
     let is_broker = image.broker(sender).is_some();
     settings
-        .rules(sender, &image)
+        .resolve(sender, &image)
         // A controller with an authorizer of its own never accepts a request unchecked.
-        .or_else(|| shard.config().authorizer_rules())
-        .or_else(|| if is_broker { None } else { settings.controller_rules(&image) })
+        .or_else(|| shard.config().authorizer_config())
+        .or_else(|| if is_broker { None } else { settings.controller_config(&image) })
 }
 
 /// If this broker has bootstrap users, waits until the cluster has users, so that they can log in once the

@@ -25,7 +25,7 @@ pub struct Policy {
     /// Users, ACLs and quotas.
     pub security: Arc<SecurityImage>,
     /// `None` if ACLs are not enforced.
-    pub rules: Option<Arc<AuthorizerConfig>>,
+    pub authorizer_config: Option<Arc<AuthorizerConfig>>,
     /// Whether clients must send a password or a token.
     pub requires_login: bool,
     /// Whether clients must have a certificate.
@@ -38,7 +38,7 @@ pub struct Policy {
     pub allows_cleartext: bool,
     listener: Arc<str>,
     /// This node's `super.users`, for when ACLs are not enforced.
-    local_rules: AuthorizerConfig,
+    local_authorizer_config: AuthorizerConfig,
 }
 
 fn listener(shard: &Shard) -> &ClientListener {
@@ -57,8 +57,8 @@ impl Policy {
         let settings = &live.listeners[shard.http.listener];
         Policy {
             security: Arc::clone(shard.image().security()),
-            rules: live.authorizer.clone(),
-            local_rules: AuthorizerConfig {
+            authorizer_config: live.authorizer.clone(),
+            local_authorizer_config: AuthorizerConfig {
                 super_users: shard.config().super_users.0.iter().cloned().collect(),
                 ..AuthorizerConfig::default()
             },
@@ -78,7 +78,7 @@ impl Policy {
             principal,
             client_address,
             listener,
-            is_node: false,
+            is_privileged: false,
             may_create_tokens: false,
             expires_at: None,
         }
@@ -86,12 +86,12 @@ impl Policy {
 
     /// Whether a user is in `super.users`.
     pub fn is_super_user(&self, principal: &Principal) -> bool {
-        self.rules.as_deref().unwrap_or(&self.local_rules).is_super_user(principal)
+        self.authorizer_config.as_deref().unwrap_or(&self.local_authorizer_config).is_super_user(principal)
     }
 
     /// The authorizer for a session.
     pub fn authorizer<'a>(&'a self, session: &'a Session) -> SessionAuthorizer<'a> {
-        SessionAuthorizer { rules: self.rules.as_ref(), acls: &self.security.acls, session }
+        SessionAuthorizer { config: self.authorizer_config.as_ref(), acls: &self.security.acls, session }
     }
 }
 

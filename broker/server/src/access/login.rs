@@ -169,7 +169,7 @@ fn new_session(listener: &ClientListener, connection: &Connection, principal: Pr
         principal,
         client_address: connection.peer.ip().to_canonical(),
         listener: Arc::clone(&listener.name),
-        is_node: false,
+        is_privileged: false,
         expires_at: None,
     }
 }

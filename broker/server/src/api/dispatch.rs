@@ -3,7 +3,7 @@
 use std::rc::Rc;
 use std::sync::Arc;
 
-use broker_config::authorizer::rules_before_first_broker;
+use broker_config::authorizer::config_before_first_broker;
 use broker_engine::metrics::requests::name_of;
 use broker_runtime::clock;
 use bytes::Bytes;
@@ -14,7 +14,7 @@ use protocol::ApiKey;
 use protocol::frame::decode_request_header;
 use protocol::wire::Few;
 
-use super::call::{ApiSpec, Call, FatalRequestError, HandledBy, RulesSource, is_served_here};
+use super::call::{ApiSpec, AuthorizerConfigSource, Call, FatalRequestError, HandledBy, is_served_here};
 use super::security::sasl_authenticate;
 use super::{forward, table};
 use crate::access::{discovery, login, quotas};
@@ -78,29 +78,29 @@ fn route(
     };
     let mut call = Call::new(shard, session, api, &header, &frame, body.remaining());
     call.throttle_time_ms.set(throttle_time_ms);
-    call.rules = rules_for(shard, connection, api);
+    call.authorizer_config = authorizer_config_for(shard, connection, api);
     call.connection = Some(Rc::clone(connection));
     Ok(execute(call))
 }
 
-/// Selects the authorizer rules for a request. Until the first broker registers, a controller-only node
+/// Selects the authorizer config for a request. Until the first broker registers, a controller-only node
 /// cannot know whether the cluster will be secured. It then allows only super users to make changes from
 /// other hosts, because a password set now would remain valid in the secured cluster.
-fn rules_for(shard: &Shard, connection: &Connection, api: &ApiSpec) -> RulesSource {
+fn authorizer_config_for(shard: &Shard, connection: &Connection, api: &ApiSpec) -> AuthorizerConfigSource {
     if api.handled_by == HandledBy::Broker || api.only_describes() {
-        return RulesSource::Local;
+        return AuthorizerConfigSource::Local;
     }
-    match rules_before_first_broker(shard.config(), &shard.image()) {
-        Some(rules) if !connection.is_from_this_host() => {
+    match config_before_first_broker(shard.config(), &shard.image()) {
+        Some(authorizer_config) if !connection.is_from_this_host() => {
             broker_log::info!(
                 target: "audit",
                 client_address = %connection.peer.ip(),
                 request = api.key.name(),
                 "no broker has registered yet, so only super users may change the cluster from another host"
             );
-            RulesSource::Explicit(Some(Arc::new(rules)))
+            AuthorizerConfigSource::Explicit(Some(Arc::new(authorizer_config)))
         }
-        _ => RulesSource::Local,
+        _ => AuthorizerConfigSource::Local,
     }
 }
 
@@ -149,15 +149,17 @@ pub(crate) async fn handle_forwarded(
         None if frame.ends_with(b"SESS") => return None,
         None => (Session::for_node(), frame),
     };
-    let rules = match session.is_node || received_by == shard.broker_id() {
-        true => RulesSource::Local,
-        false => RulesSource::Explicit(discovery::sender_rules(shard, received_by).await.map(Arc::new)),
+    let authorizer_config = match session.is_privileged || received_by == shard.broker_id() {
+        true => AuthorizerConfigSource::Local,
+        false => AuthorizerConfigSource::Explicit(
+            discovery::sender_authorizer_config(shard, received_by).await.map(Arc::new),
+        ),
     };
     let (header, body) = decode_request_header(&frame).ok()?;
     let (key, version) = (header.request_api_key, header.request_api_version);
     let api = table::find(key).filter(|api| (api.min_version..=api.max_version).contains(&version))?;
     let mut call = Call::new(shard, Arc::new(session), api, &header, &frame, body.remaining());
-    (call.received_by, call.rules) = (received_by, rules);
+    (call.received_by, call.authorizer_config) = (received_by, authorizer_config);
     if !forward::is_for_controller(api, &call) {
         return None;
     }

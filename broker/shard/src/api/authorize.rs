@@ -9,7 +9,7 @@ use coord::security::rate::Admission;
 use coord::security::{Operation, ResourceType};
 use protocol::ErrorCode;
 
-use super::call::{Call, RequiredPermission, RulesSource};
+use super::call::{AuthorizerConfigSource, Call, RequiredPermission};
 use super::quotas::{self, MutationQuota};
 use crate::security::authorize::SessionAuthorizer;
 
@@ -30,11 +30,11 @@ impl Call {
     /// Runs a closure with the authorizer for this request.
     pub fn with_authorizer<R>(&self, f: impl FnOnce(SessionAuthorizer<'_>) -> R) -> R {
         let (live, image) = (self.shard.live_config(), self.shard.image());
-        let rules = match &self.rules {
-            RulesSource::Local => live.authorizer.as_ref(),
-            RulesSource::Explicit(rules) => rules.as_ref(),
+        let config = match &self.authorizer_config {
+            AuthorizerConfigSource::Local => live.authorizer.as_ref(),
+            AuthorizerConfigSource::Explicit(config) => config.as_ref(),
         };
-        f(SessionAuthorizer { rules, acls: &image.security().acls, session: &self.session })
+        f(SessionAuthorizer { config, acls: &image.security().acls, session: &self.session })
     }
 
     /// Authorizes an operation. A denial returns the error code of the resource type.
@@ -93,7 +93,7 @@ impl Call {
 
     /// Whether any quota may apply to the client. Nodes and operators are exempt.
     fn has_quotas(&self) -> bool {
-        !self.session.is_node && !self.shard.image().security().quotas.is_empty()
+        !self.session.is_privileged && !self.shard.image().security().quotas.is_empty()
     }
 
     /// The client's `controller_mutation_rate` (KIP-599), if it has one. From version `strict_from` on,

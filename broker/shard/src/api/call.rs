@@ -102,19 +102,19 @@ pub struct Call {
     /// The API version of the request and its response.
     pub version: i16,
     pub correlation_id: i32,
-    /// The authorizer rules that apply to the request.
-    pub rules: RulesSource,
+    /// The authorizer config that applies to the request.
+    pub authorizer_config: AuthorizerConfigSource,
     /// The longest pause of the connection that this request has caused; the response reports at least this.
     pub throttle_time_ms: Cell<i32>,
     pub(super) frame: Bytes,
     pub(super) body_offset: usize,
 }
 
-/// The source of the authorizer rules for a request.
-pub enum RulesSource {
-    /// This node's rules.
+/// The source of the authorizer config for a request.
+pub enum AuthorizerConfigSource {
+    /// This node's config.
     Local,
-    /// Explicit rules, such as those of the forwarding node. `None` if ACLs are not enforced.
+    /// An explicit config, such as that of the forwarding node. `None` if ACLs are not enforced.
     Explicit(Option<Arc<AuthorizerConfig>>),
 }
 
@@ -151,7 +151,7 @@ impl Call {
             key: spec.key,
             version: header.request_api_version,
             correlation_id: header.correlation_id,
-            rules: RulesSource::Local,
+            authorizer_config: AuthorizerConfigSource::Local,
             throttle_time_ms: Cell::new(0),
             frame: frame.clone(),
             body_offset: frame.len() - body_bytes,

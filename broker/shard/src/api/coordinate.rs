@@ -62,7 +62,7 @@ impl CoordinatorRequest {
     ) -> R {
         let (live, image) = (shard.live_config(), shard.image());
         let authorizer = SessionAuthorizer {
-            rules: live.authorizer.as_ref(),
+            config: live.authorizer.as_ref(),
             acls: &image.security().acls,
             session: &self.session,
         };

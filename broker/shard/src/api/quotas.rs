@@ -59,7 +59,7 @@ impl MutationQuota {
 pub fn charge(shard: &Rc<Shard>, session: &Session, client_id: &str, key: QuotaKey, amount: f64) -> i64 {
     let image = shard.image();
     let quotas = &image.security().quotas;
-    if session.is_node || quotas.is_empty() {
+    if session.is_privileged || quotas.is_empty() {
         return 0;
     }
     let Some((entity, quota)) = quotas.find(quotas.quota_user(&session.principal), client_id, key) else {

@@ -28,7 +28,7 @@ impl ShareHost for Shard {
         self.background.run(job)
     }
 
-    fn acl_rules(&self) -> Option<Arc<AuthorizerConfig>> {
+    fn authorizer_config(&self) -> Option<Arc<AuthorizerConfig>> {
         self.live_config().authorizer.clone()
     }
 

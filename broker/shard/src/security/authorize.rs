@@ -17,21 +17,21 @@ use super::Session;
 #[derive(Clone, Copy)]
 pub struct SessionAuthorizer<'a> {
     /// The authorizer settings; `None` if authorization is disabled.
-    pub rules: Option<&'a Arc<AuthorizerConfig>>,
+    pub config: Option<&'a Arc<AuthorizerConfig>>,
     pub acls: &'a coord::security::Acls,
     pub session: &'a Session,
 }
 
 impl<'a> SessionAuthorizer<'a> {
-    /// The rules that apply to the session; `None` if it is unrestricted.
-    fn rules(&self) -> Option<&'a Arc<AuthorizerConfig>> {
-        self.rules.filter(|_| !self.session.is_node)
+    /// The config that applies to the session; `None` if it is unrestricted.
+    fn effective_config(&self) -> Option<&'a Arc<AuthorizerConfig>> {
+        self.config.filter(|_| !self.session.is_privileged)
     }
 
     /// The session's permissions; `None` if it is unrestricted.
     pub fn access_rights(&self) -> Option<AccessRights<'a>> {
         let (acls, requester) = (self.acls, self.session.requester());
-        self.rules().map(|rules| AccessRights { acls, rules, requester })
+        self.effective_config().map(|config| AccessRights { acls, config, requester })
     }
 
     /// Whether the operation is allowed on the resource. `request` names the request type in the audit log.
@@ -42,9 +42,9 @@ impl<'a> SessionAuthorizer<'a> {
         resource_type: ResourceType,
         name: &str,
     ) -> bool {
-        let Some(rules) = self.rules() else { return true };
+        let Some(config) = self.effective_config() else { return true };
         let action = AccessRequest { operation, resource_type, name };
-        let verdict = decide(self.acls, rules, self.session.requester(), action);
+        let verdict = decide(self.acls, config, self.session.requester(), action);
         self.audit(request, action, verdict);
         verdict.is_allowed()
     }
@@ -58,14 +58,14 @@ impl<'a> SessionAuthorizer<'a> {
         resource_type: ResourceType,
         name: &str,
     ) -> bool {
-        let Some(rules) = self.rules() else { return true };
+        let Some(config) = self.effective_config() else { return true };
         let decide = || self.allows(request, operation, resource_type, name);
         if broker_log::enabled!(target: "audit", Level::DEBUG) {
             // Bypass the cache, so that every grant is logged.
             return decide();
         }
         let action = AccessRequest { operation, resource_type, name };
-        cache.authorize(self.acls, rules, self.session.requester(), action, decide)
+        cache.authorize(self.acls, config, self.session.requester(), action, decide)
     }
 
     /// Like `allows`, but without audit logging. For responses that silently omit denied resources, such as a
@@ -76,8 +76,8 @@ impl<'a> SessionAuthorizer<'a> {
 
     /// Whether the operation is allowed on at least one resource of the type, existing or not.
     pub fn allows_any(&self, operation: Operation, resource_type: ResourceType) -> bool {
-        let Some(rules) = self.rules() else { return true };
-        allows_any(self.acls, rules, self.session.requester(), operation, resource_type)
+        let Some(config) = self.effective_config() else { return true };
+        allows_any(self.acls, config, self.session.requester(), operation, resource_type)
     }
 
     /// The authorized operations on a resource, as a bit field indexed by Kafka's operation codes (KIP-430).

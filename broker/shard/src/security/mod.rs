@@ -24,7 +24,7 @@ pub fn exposure_warnings(info: &BrokerInfo) -> Vec<String> {
     let mut warnings = Vec::new();
     let is_local = |address: std::net::SocketAddr| address.ip().to_canonical().is_loopback();
     for listener in info.listeners.iter().filter(|listener| !is_local(listener.address)) {
-        if listener.protocol == SecurityProtocol::Plaintext && info.config.authorizer_rules().is_none() {
+        if listener.protocol == SecurityProtocol::Plaintext && info.config.authorizer_config().is_none() {
             warnings.push(format!(
                 "anyone who can reach {} has full access to all data; see docs/security.md, or keep the port private",
                 listener.address

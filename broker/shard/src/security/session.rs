@@ -31,7 +31,7 @@ pub struct Session {
     pub listener: Arc<str>,
     /// Whether the client is a node of this cluster or a console operator. Both bypass authorization and
     /// quotas.
-    pub is_node: bool,
+    pub is_privileged: bool,
     /// Whether the client may create delegation tokens: it has authenticated, and not with a token.
     pub may_create_tokens: bool,
     /// The deadline for reauthentication (KIP-368).
@@ -50,7 +50,7 @@ impl Session {
             principal: Principal::anonymous(),
             client_address: Ipv4Addr::UNSPECIFIED.into(),
             listener: broker_config::CLUSTER_LISTENER.into(),
-            is_node: true,
+            is_privileged: true,
             may_create_tokens: false,
             expires_at: None,
         }
@@ -69,7 +69,7 @@ impl Session {
 
     /// Returns `request` with the session as its trailer. A node's or operator's session adds none.
     pub fn append_to(&self, request: &Bytes) -> Bytes {
-        if self.is_node {
+        if self.is_privileged {
             return request.clone();
         }
         let address = self.client_address.to_string();
@@ -111,7 +111,7 @@ impl Session {
             principal: Principal::user_with_aliases(split_names(names)).unwrap_or(principal),
             client_address,
             listener: listener.into(),
-            is_node: false,
+            is_privileged: false,
             may_create_tokens: next()? == TOKENS,
             expires_at: None,
         };
@@ -138,7 +138,7 @@ mod tests {
             principal: Principal::user(name),
             client_address: "10.0.0.7".parse().unwrap(),
             listener: "EXTERNAL".into(),
-            is_node: false,
+            is_privileged: false,
             may_create_tokens: name == "admin",
             expires_at: None,
         };

@@ -80,7 +80,7 @@ pub fn forward_to_node<'a>(
     frame: Bytes,
 ) -> LocalBoxFuture<'a, Result<Vec<Bytes>, PeerError>> {
     Box::pin(async move {
-        let kind = if session.is_node { KAFKA_REQUEST } else { USER_REQUEST };
+        let kind = if session.is_privileged { KAFKA_REQUEST } else { USER_REQUEST };
         let response = send_request(shard, node, kind, &session.append_to(&frame)).await?;
         Ok(vec![response])
     })

@@ -29,15 +29,15 @@ pub struct AuthorizationCache {
 #[derive(Debug)]
 struct CacheInputs {
     acls: Revision,
-    rules: Arc<AuthorizerConfig>,
+    config: Arc<AuthorizerConfig>,
     principal: Principal,
     host: IpAddr,
 }
 
 impl CacheInputs {
-    fn matches(&self, acls: &Acls, rules: &Arc<AuthorizerConfig>, requester: Requester<'_>) -> bool {
+    fn matches(&self, acls: &Acls, config: &Arc<AuthorizerConfig>, requester: Requester<'_>) -> bool {
         self.acls == acls.revision()
-            && Arc::ptr_eq(&self.rules, rules)
+            && Arc::ptr_eq(&self.config, config)
             && self.host == requester.host
             && self.principal == *requester.principal
     }
@@ -48,14 +48,15 @@ impl AuthorizationCache {
     pub fn authorize(
         &mut self,
         acls: &Acls,
-        rules: &Arc<AuthorizerConfig>,
+        config: &Arc<AuthorizerConfig>,
         requester: Requester<'_>,
         request: AccessRequest<'_>,
         decide: impl FnOnce() -> bool,
     ) -> bool {
-        if !self.inputs.as_ref().is_some_and(|inputs| inputs.matches(acls, rules, requester)) {
-            let (principal, rules) = (requester.principal.clone(), Arc::clone(rules));
-            self.inputs = Some(CacheInputs { acls: acls.revision(), rules, principal, host: requester.host });
+        if !self.inputs.as_ref().is_some_and(|inputs| inputs.matches(acls, config, requester)) {
+            let (principal, config) = (requester.principal.clone(), Arc::clone(config));
+            self.inputs =
+                Some(CacheInputs { acls: acls.revision(), config, principal, host: requester.host });
             self.names.clear();
         }
         let bit = bit(request);
@@ -120,59 +121,59 @@ mod tests {
         fn is_allowed(
             &mut self,
             acls: &Acls,
-            rules: &Arc<AuthorizerConfig>,
+            config: &Arc<AuthorizerConfig>,
             user: &str,
             request: AccessRequest<'_>,
         ) -> bool {
             let principal = Principal::user(user);
             let requester = Requester { principal: &principal, host: HOST };
             let Client { cache, misses } = self;
-            cache.authorize(acls, rules, requester, request, || {
+            cache.authorize(acls, config, requester, request, || {
                 misses.set(misses.get() + 1);
-                decide(acls, rules, requester, request).is_allowed()
+                decide(acls, config, requester, request).is_allowed()
             })
         }
     }
 
     #[test]
     fn a_decision_is_cached_until_acls_settings_or_the_client_change() {
-        let (mut acls, mut rules) = (Acls::default(), Arc::new(AuthorizerConfig::default()));
+        let (mut acls, mut config) = (Acls::default(), Arc::new(AuthorizerConfig::default()));
         let grant = entry("ALLOW READ TOPIC LITERAL t");
         acls.add(grant.clone());
         let mut client = Client::new();
-        assert!((0..5).all(|_| client.is_allowed(&acls, &rules, "p", read_topic("t"))));
+        assert!((0..5).all(|_| client.is_allowed(&acls, &config, "p", read_topic("t"))));
         assert_eq!(client.misses.get(), 1);
         assert!(
-            client.is_allowed(&acls.clone(), &rules, "p", read_topic("t")),
+            client.is_allowed(&acls.clone(), &config, "p", read_topic("t")),
             "a clone has the same revision"
         );
         assert_eq!(client.misses.get(), 1);
 
         assert!(
-            !client.is_allowed(&acls, &rules, "q", read_topic("t")),
+            !client.is_allowed(&acls, &config, "q", read_topic("t")),
             "the client re-authenticated as another user"
         );
-        assert!(client.is_allowed(&acls, &rules, "p", read_topic("t")));
+        assert!(client.is_allowed(&acls, &config, "p", read_topic("t")));
         acls.remove(&grant);
-        assert!(!client.is_allowed(&acls, &rules, "p", read_topic("t")));
-        rules = Arc::new(AuthorizerConfig {
+        assert!(!client.is_allowed(&acls, &config, "p", read_topic("t")));
+        config = Arc::new(AuthorizerConfig {
             super_users: BTreeSet::from([Principal::user("p")]),
             ..AuthorizerConfig::default()
         });
-        assert!(client.is_allowed(&acls, &rules, "p", read_topic("t")));
-        rules = Arc::new(AuthorizerConfig::default());
-        assert!(!client.is_allowed(&acls, &rules, "p", read_topic("t")));
+        assert!(client.is_allowed(&acls, &config, "p", read_topic("t")));
+        config = Arc::new(AuthorizerConfig::default());
+        assert!(!client.is_allowed(&acls, &config, "p", read_topic("t")));
     }
 
     #[test]
     fn the_cache_size_is_bounded() {
-        let (mut acls, rules) = (Acls::default(), Arc::new(AuthorizerConfig::default()));
+        let (mut acls, config) = (Acls::default(), Arc::new(AuthorizerConfig::default()));
         acls.add(entry("ALLOW ALL TOPIC LITERAL *"));
         let mut client = Client::new();
         for name in 0..10 * NAMES_MAX {
-            assert!(client.is_allowed(&acls, &rules, "p", read_topic(&name.to_string())));
+            assert!(client.is_allowed(&acls, &config, "p", read_topic(&name.to_string())));
         }
-        assert!(client.is_allowed(&acls, &rules, "p", read_topic(&"x".repeat(NAME_BYTES_MAX + 1))));
+        assert!(client.is_allowed(&acls, &config, "p", read_topic(&"x".repeat(NAME_BYTES_MAX + 1))));
         assert_eq!(client.cache.names.len(), NAMES_MAX);
     }
 
@@ -185,7 +186,7 @@ mod tests {
         ) {
             const OPERATIONS: [Operation; 3] = [Operation::Read, Operation::Write, Operation::Describe];
             const TYPES: [ResourceType; 2] = [ResourceType::Topic, ResourceType::Group];
-            let (mut acls, rules, mut client) = (Acls::default(), Arc::new(AuthorizerConfig::default()), Client::new());
+            let (mut acls, config, mut client) = (Acls::default(), Arc::new(AuthorizerConfig::default()), Client::new());
             for (action, name, operation, resource_type) in steps {
                 let (operation, resource_type) = (OPERATIONS[operation], TYPES[resource_type]);
                 let name = ["a", "ab", "b"][name];
@@ -199,8 +200,8 @@ mod tests {
                         let request = AccessRequest { operation, resource_type, name };
                         let principal = Principal::user("p");
                         let requester = Requester { principal: &principal, host: HOST };
-                        let expected = decide(&acls, &rules, requester, request).is_allowed();
-                        prop_assert_eq!(client.is_allowed(&acls, &rules, "p", request), expected);
+                        let expected = decide(&acls, &config, requester, request).is_allowed();
+                        prop_assert_eq!(client.is_allowed(&acls, &config, "p", request), expected);
                     }
                 }
             }

@@ -45,14 +45,14 @@ pub struct Requester<'a> {
 #[derive(Debug, Clone, Copy)]
 pub struct AccessRights<'a> {
     pub acls: &'a Acls,
-    pub rules: &'a AuthorizerConfig,
+    pub config: &'a AuthorizerConfig,
     pub requester: Requester<'a>,
 }
 
 impl AccessRights<'_> {
     /// Whether the operation on the resource is allowed.
     pub fn allows(&self, operation: Operation, resource_type: ResourceType, name: &str) -> bool {
-        decide(self.acls, self.rules, self.requester, AccessRequest { operation, resource_type, name })
+        decide(self.acls, self.config, self.requester, AccessRequest { operation, resource_type, name })
             .is_allowed()
     }
 
@@ -61,7 +61,7 @@ impl AccessRights<'_> {
         let request = |name| AccessRequest { operation, resource_type: ResourceType::User, name };
         let verdicts = std::iter::once(user).chain(user.aliases());
         let verdicts =
-            verdicts.map(|alias| decide(self.acls, self.rules, self.requester, request(alias.as_str())));
+            verdicts.map(|alias| decide(self.acls, self.config, self.requester, request(alias.as_str())));
         let (by_entry, others): (Vec<_>, Vec<_>) =
             verdicts.partition(|verdict| matches!(verdict, Verdict::Entry(_)));
         let deciding = if by_entry.is_empty() { others } else { by_entry };
@@ -107,11 +107,11 @@ impl Verdict<'_> {
 /// Authorizes one operation.
 pub fn decide<'a>(
     acls: &'a Acls,
-    rules: &AuthorizerConfig,
+    config: &AuthorizerConfig,
     requester: Requester<'_>,
     request: AccessRequest<'a>,
 ) -> Verdict<'a> {
-    if rules.is_super_user(requester.principal) {
+    if config.is_super_user(requester.principal) {
         return Verdict::SuperUser;
     }
     let mut allow_entry = None;
@@ -134,7 +134,7 @@ pub fn decide<'a>(
     match (allow_entry, has_entries) {
         (Some(entry), _) => Verdict::Entry(entry),
         (None, true) => Verdict::NoMatchingEntry,
-        (None, false) => Verdict::NoEntry { is_open: rules.allow_everyone_if_no_acl_found },
+        (None, false) => Verdict::NoEntry { is_open: config.allow_everyone_if_no_acl_found },
     }
 }
 
@@ -158,14 +158,14 @@ fn implies_allow(entry: Operation, requested: Operation) -> bool {
 /// `Authorizer.authorizeByResourceType`.
 pub fn allows_any(
     acls: &Acls,
-    rules: &AuthorizerConfig,
+    config: &AuthorizerConfig,
     requester: Requester<'_>,
     operation: Operation,
     resource_type: ResourceType,
 ) -> bool {
     // Probing an arbitrary name covers super users and `allow.everyone.if.no.acl.found`.
     let probe = AccessRequest { operation, resource_type, name: "hardcode" };
-    if decide(acls, rules, requester, probe).is_allowed() {
+    if decide(acls, config, requester, probe).is_allowed() {
         return true;
     }
     let matching = |permission| {
@@ -237,16 +237,16 @@ mod tests {
     #[test]
     fn a_topic_without_acls_is_open_if_so_configured() {
         let acls = acls(&["ALLOW READ TOPIC LITERAL t"]);
-        let rules = AuthorizerConfig { allow_everyone_if_no_acl_found: true, ..AuthorizerConfig::default() };
+        let config = AuthorizerConfig { allow_everyone_if_no_acl_found: true, ..AuthorizerConfig::default() };
         let principal = Principal::user("unknown");
         let requester = Requester { principal: &principal, host: HOST };
         let request =
             |name| AccessRequest { operation: Operation::Read, resource_type: ResourceType::Topic, name };
-        assert_eq!(decide(&acls, &rules, requester, request("u")), Verdict::NoEntry { is_open: true });
-        assert_eq!(decide(&acls, &rules, requester, request("t")), Verdict::NoMatchingEntry);
-        let rules =
+        assert_eq!(decide(&acls, &config, requester, request("u")), Verdict::NoEntry { is_open: true });
+        assert_eq!(decide(&acls, &config, requester, request("t")), Verdict::NoMatchingEntry);
+        let config =
             AuthorizerConfig { super_users: [principal.clone()].into(), ..AuthorizerConfig::default() };
-        assert_eq!(decide(&acls, &rules, requester, request("t")), Verdict::SuperUser);
+        assert_eq!(decide(&acls, &config, requester, request("t")), Verdict::SuperUser);
     }
 
     #[test]
@@ -276,10 +276,10 @@ mod tests {
         let user = Principal::user_with_aliases(["new", "old"]).unwrap();
         let is_allowed = |entries: &[&str], allow_everyone_if_no_acl_found| {
             let (acls, principal) = (acls(entries), Principal::user("p"));
-            let rules = AuthorizerConfig { allow_everyone_if_no_acl_found, ..AuthorizerConfig::default() };
+            let config = AuthorizerConfig { allow_everyone_if_no_acl_found, ..AuthorizerConfig::default() };
             let rights = AccessRights {
                 acls: &acls,
-                rules: &rules,
+                config: &config,
                 requester: Requester { principal: &principal, host: HOST },
             };
             rights.allows_on_user(Operation::DescribeTokens, &user)
@@ -293,7 +293,7 @@ mod tests {
     /// A reference implementation that scans a list of entries.
     fn naive_authorize(
         entries: &[AclBinding],
-        rules: &AuthorizerConfig,
+        config: &AuthorizerConfig,
         requester: Requester<'_>,
         request: AccessRequest<'_>,
     ) -> bool {
@@ -320,10 +320,10 @@ mod tests {
         let mut matching = for_resource.iter().copied().filter(matching);
         let (denies, allows): (Vec<_>, Vec<_>) =
             matching.by_ref().partition(|entry| entry.permission == Permission::Deny);
-        rules.super_users.contains(requester.principal)
+        config.super_users.contains(requester.principal)
             || (!denies.into_iter().any(names_operation)
                 && (allows.into_iter().any(|entry| names_operation(entry) || implies(entry))
-                    || (for_resource.is_empty() && rules.allow_everyone_if_no_acl_found)))
+                    || (for_resource.is_empty() && config.allow_everyone_if_no_acl_found)))
     }
 
     fn any_entry() -> impl Strategy<Value = AclBinding> {
@@ -356,7 +356,7 @@ mod tests {
         ) {
             let mut acls = Acls::default();
             entries.iter().cloned().for_each(|entry| acls.add(entry));
-            let rules = AuthorizerConfig {
+            let config = AuthorizerConfig {
                 super_users: super_user.map(Principal::user).into_iter().collect(),
                 allow_everyone_if_no_acl_found: is_open,
             };
@@ -365,8 +365,8 @@ mod tests {
             for name in ["a", "ab", "abcd", "c"] {
                 for operation in Operation::ALL {
                     let request = AccessRequest { operation: *operation, resource_type: ResourceType::Topic, name };
-                    let actual = decide(&acls, &rules, requester, request).is_allowed();
-                    prop_assert_eq!(actual, naive_authorize(&entries, &rules, requester, request), "{:?}", request);
+                    let actual = decide(&acls, &config, requester, request).is_allowed();
+                    prop_assert_eq!(actual, naive_authorize(&entries, &config, requester, request), "{:?}", request);
                 }
             }
         }

@@ -55,7 +55,7 @@ impl ShareHost for Shard {
         job()
     }
 
-    fn acl_rules(&self) -> Option<Arc<AuthorizerConfig>> {
+    fn authorizer_config(&self) -> Option<Arc<AuthorizerConfig>> {
         None
     }
 

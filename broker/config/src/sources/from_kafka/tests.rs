@@ -419,7 +419,8 @@ fn each_listener_gets_the_users_that_kafka_would_give_it() {
         );
     }
     assert!(
-        config.authorizer_rules().is_none() && loaded.from_kafka.notes().concat().contains("has full access")
+        config.authorizer_config().is_none()
+            && loaded.from_kafka.notes().concat().contains("has full access")
     );
     assert!(!crate::example::render(&loaded).contains("s3cret"));
 }

@@ -58,7 +58,7 @@ async fn execute(
         },
         is_forced: request.force,
         enforces_acls: call.shard.live_config().authorizer.is_some(),
-        requester: (!call.session.is_node).then(|| call.session.principal.name().to_owned()),
+        requester: (!call.session.is_privileged).then(|| call.session.principal.name().to_owned()),
         validate_only: request.validate_only,
     };
     let plan =

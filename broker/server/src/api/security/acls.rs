@@ -14,7 +14,7 @@ const ANY: i8 = 1;
 
 /// Checks that an authorizer is enabled and that the client has `operation` on the cluster.
 pub(crate) fn check(call: &Call, operation: Operation) -> Result<(), (ErrorCode, &'static str)> {
-    if call.with_authorizer(|authorizer| authorizer.rules.is_none()) {
+    if call.with_authorizer(|authorizer| authorizer.config.is_none()) {
         return Err((
             ErrorCode::SECURITY_DISABLED,
             "No Authorizer is configured: see authorizer.class.name.",

@@ -173,7 +173,7 @@ fn find<'i>(image: &'i MetadataImage, selector: &TopicSelector) -> Option<&'i To
 
 fn is_super_user(call: &Call) -> bool {
     call.with_authorizer(|authorizer| {
-        authorizer.rules.is_some_and(|rules| rules.is_super_user(&call.session.principal))
+        authorizer.config.is_some_and(|config| config.is_super_user(&call.session.principal))
     })
 }
 

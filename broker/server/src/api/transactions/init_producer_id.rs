@@ -35,7 +35,7 @@ pub(crate) async fn handle(call: Call) -> HandlerResult {
                 spare_producer_id: None,
             };
             let principal = call
-                .with_authorizer(|authorizer| authorizer.rules.is_some())
+                .with_authorizer(|authorizer| authorizer.config.is_some())
                 .then_some(&call.session.principal);
             transactions::request::request_as(&call.shard, principal, transactional_id, init).await
         }

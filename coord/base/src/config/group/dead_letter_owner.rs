@@ -52,14 +52,14 @@ impl DeadLetterOwner {
     pub fn missing_permission<'t>(
         &self,
         acls: &Acls,
-        rules: &AuthorizerConfig,
+        config: &AuthorizerConfig,
         source: &'t str,
         target: &'t str,
         target_exists: bool,
     ) -> Option<(Operation, &'t str)> {
         let rights = AccessRights {
             acls,
-            rules,
+            config,
             requester: Requester { principal: &self.principal, host: self.host },
         };
         let needs_create =
@@ -93,11 +93,11 @@ mod tests {
 
     #[test]
     fn a_copy_needs_the_permissions_of_a_consumer_and_a_producer() {
-        let (mut acls, rules, ann) = (Acls::default(), AuthorizerConfig::default(), owner(&["ann"]));
+        let (mut acls, config, ann) = (Acls::default(), AuthorizerConfig::default(), owner(&["ann"]));
         for (operation, topic) in
             [(Operation::Read, "t"), (Operation::Write, "dlq"), (Operation::Create, "dlq")]
         {
-            let missing = |target_exists| ann.missing_permission(&acls, &rules, "t", "dlq", target_exists);
+            let missing = |target_exists| ann.missing_permission(&acls, &config, "t", "dlq", target_exists);
             assert_eq!(missing(false), Some((operation, topic)));
             assert_eq!(missing(true).is_none(), operation == Operation::Create);
             acls.add(AclBinding {
@@ -110,6 +110,6 @@ mod tests {
                 permission: Permission::Allow,
             });
         }
-        assert_eq!(ann.missing_permission(&acls, &rules, "t", "dlq", false), None);
+        assert_eq!(ann.missing_permission(&acls, &config, "t", "dlq", false), None);
     }
 }

@@ -159,7 +159,7 @@ fn resolved_regular_expressions_survive_a_crash() {
 #[test]
 fn unauthorized_topics_are_excluded_even_after_a_crash() {
     let mut harness = harness();
-    let (rules, member, mut acls) = (AuthorizerConfig::default(), Principal::user("p"), Acls::default());
+    let (config, member, mut acls) = (AuthorizerConfig::default(), Principal::user("p"), Acls::default());
     for (permission, operation, pattern_type, name) in [
         (Permission::Allow, Operation::Read, PatternType::Literal, "foo-1"),
         (Permission::Allow, Operation::All, PatternType::Prefixed, "foo-"),
@@ -178,7 +178,7 @@ fn unauthorized_topics_are_excluded_even_after_a_crash() {
     }
     let requester = Requester { principal: &member, host: [127, 0, 0, 1].into() };
     let context = RequestContext {
-        rights: Some(AccessRights { acls: &acls, rules: &rules, requester }),
+        rights: Some(AccessRights { acls: &acls, config: &config, requester }),
         ..harness.context(1)
     };
     let output = harness.coordinator.consumer_group_heartbeat(&context, &regex_join_request("a", ".*"));

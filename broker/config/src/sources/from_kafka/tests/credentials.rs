@@ -24,7 +24,7 @@ fn with_jaas(properties: &str, jaas: &str, variables: &str) -> Result<LoadedConf
 /// Returns whether ACLs are enforced, and asserts that a warning reports it.
 fn enforces_acls(loaded: Result<LoadedConfig, ConfigError>) -> bool {
     let loaded = loaded.unwrap();
-    let enforces = loaded.merged.config.authorizer_rules().is_some();
+    let enforces = loaded.merged.config.authorizer_config().is_some();
     let expected = if enforces { "add authorizer.class.name= (an empty value)" } else { "has full access" };
     assert!(notes(&loaded).contains(expected), "{}", notes(&loaded));
     enforces
