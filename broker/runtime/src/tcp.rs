@@ -22,8 +22,8 @@ use crate::reactor::timer::Timer;
 use crate::task::{timeout, yield_now};
 
 /// Bounds of the backoff between I/O attempts on a socket that cannot be polled; see `Readiness::backoff`.
-const HALF_CLOSED_BACKOFF_MIN: Duration = Duration::from_millis(1);
-const HALF_CLOSED_BACKOFF_MAX: Duration = Duration::from_millis(500);
+const RETRY_BACKOFF_MIN: Duration = Duration::from_millis(1);
+const RETRY_BACKOFF_MAX: Duration = Duration::from_millis(500);
 
 /// The readiness of one direction of a socket. No I/O is attempted while a poll is pending.
 struct Readiness {
@@ -64,7 +64,7 @@ impl Readiness {
                     Err(error) => matches!(error.raw_os_error(), Some(libc::ENOSPC | libc::ENOMEM)),
                 };
                 if needs_backoff {
-                    self.backoff = Some(Box::new(Backoff { timer: None, next: HALF_CLOSED_BACKOFF_MIN }));
+                    self.backoff = Some(Box::new(Backoff { timer: None, next: RETRY_BACKOFF_MIN }));
                 }
             }
             if let Some(timer) = self.backoff.as_mut().and_then(|backoff| backoff.timer.as_mut()) {
@@ -88,14 +88,14 @@ impl Readiness {
             }
             Some(backoff) => {
                 backoff.timer = Some(Timer::after(backoff.next));
-                backoff.next = (backoff.next * 2).min(HALF_CLOSED_BACKOFF_MAX);
+                backoff.next = (backoff.next * 2).min(RETRY_BACKOFF_MAX);
             }
         }
     }
 
     fn reset_backoff(&mut self) {
         if let Some(backoff) = &mut self.backoff {
-            **backoff = Backoff { timer: None, next: HALF_CLOSED_BACKOFF_MIN };
+            **backoff = Backoff { timer: None, next: RETRY_BACKOFF_MIN };
         }
     }
 }

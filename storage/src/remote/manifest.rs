@@ -238,15 +238,15 @@ impl Manifest {
     }
 
     /// Removes the deleted or expired prefix of the `oldest` chunks, and returns the objects to delete.
-    /// `untiered_bytes` count toward `retention.bytes`.
+    /// `pending_upload_bytes` count toward `retention.bytes`.
     pub fn expire(
         &mut self,
         oldest: &[Extent],
         config: &LogConfig,
-        untiered_bytes: u64,
+        pending_upload_bytes: u64,
         now_ms: i64,
     ) -> Vec<ObjectId> {
-        let (mut garbage, mut remaining_bytes) = (Vec::new(), self.bytes() + untiered_bytes);
+        let (mut garbage, mut remaining_bytes) = (Vec::new(), self.bytes() + pending_upload_bytes);
         for chunk in oldest {
             let Some(first) =
                 self.extents.first_mut().filter(|first| (first.start..first.end).contains(&chunk.start))

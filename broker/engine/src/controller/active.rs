@@ -69,7 +69,7 @@ impl<H: ControllerHost> Controller<H> {
 
     /// Becomes the active controller for `term`. `image` must include all committed entries.
     pub(super) fn become_active(&self, term: u64, image: MetadataImage) {
-        let last_position = self.quorum.applied();
+        let last_position = self.quorum.last_committed();
         let shard = self.shard();
         let sessions = BrokerSessions::new(shard.now_ms());
         self.active_state.replace(Some(ActiveState {
@@ -176,15 +176,15 @@ impl<H: ControllerHost> Controller<H> {
             };
         place_added_replicas(&active_state.image, &mut decision.records);
         if !decision.records.is_empty() {
-            let has_lineage = active_state.image.format_version() >= FormatVersion::V3;
-            if has_lineage && !active_state.has_tenure {
+            let records_tenures = active_state.image.format_version() >= FormatVersion::V3;
+            if records_tenures && !active_state.has_tenure {
                 // Appended last, because a decision may refer to the offsets of its own records.
                 let tenure =
                     Tenure { first_offset: active_state.image.next_offset(), id: shard.random_bits() as i64 };
                 decision.records.push(MetadataRecord::Tenures { tenures: vec![tenure] });
             }
             let position = self.quorum.propose(encode_entry(&decision.records))?;
-            (active_state.last_position, active_state.has_tenure) = (position, has_lineage);
+            (active_state.last_position, active_state.has_tenure) = (position, records_tenures);
             if let Err(error) = active_state.image.replay_all(&decision.records) {
                 // The proposal cannot be withdrawn, and no node could replay it.
                 let error = ControllerError::Failed(error.to_string());

@@ -177,7 +177,8 @@ async fn publish_next_batch<H: ControllerHost>(
 /// Takes a snapshot if one is due and the shards have applied all committed entries. A snapshot must be
 /// exactly the state after the last committed entry.
 fn snapshot_if_due<H: ControllerHost>(shard: &Rc<H>, quorum: &Rc<Quorum<H>>) {
-    let is_exact = quorum.backlog().is_empty() && shard.metadata().applied.index() == quorum.applied().index;
+    let is_exact =
+        quorum.backlog().is_empty() && shard.metadata().applied.index() == quorum.last_committed().index;
     if is_exact && quorum.wants_snapshot() {
         quorum.on_snapshot_taken(encode_image(&shard.image()));
     }

@@ -81,7 +81,7 @@ async fn handle<H: ControllerHost>(shard: &Rc<H>, sender: BrokerId, frame: Bytes
         Some(Ok(reply)) => reply,
         None => match shard.handle_forwarded(sender, frame).await {
             Some(segments) => {
-                let index = shard.metadata().quorum().map_or(0, |quorum| quorum.applied().index);
+                let index = shard.metadata().quorum().map_or(0, |quorum| quorum.last_committed().index);
                 ControllerResponse { response: Bytes::from(segments.concat()), index }
             }
             None => return AttemptOutcome::Rejected,

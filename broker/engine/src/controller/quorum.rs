@@ -236,9 +236,9 @@ impl<H: ControllerHost> Quorum<H> {
     /// chosen its history.
     fn snapshot_divergence(&self, message: &QuorumMessage) -> Option<(u64, String)> {
         let snapshot = message.snapshot().filter(|_| !self.has_diverged())?;
-        let (snapshot_index, applied_index) = (snapshot.position.index, self.applied().index);
-        if snapshot_index < applied_index
-            || recoveries_before(snapshot_index) != recoveries_before(applied_index)
+        let (snapshot_index, commit_index) = (snapshot.position.index, self.last_committed().index);
+        if snapshot_index < commit_index
+            || recoveries_before(snapshot_index) != recoveries_before(commit_index)
         {
             return None;
         }
@@ -458,7 +458,7 @@ impl<H: ControllerHost> Quorum<H> {
         position: LogPosition,
     ) -> impl Future<Output = Result<u64, ControllerError>> + use<H> {
         let (result_tx, result_rx) = oneshot::channel();
-        if self.applied().index >= position.index {
+        if self.last_committed().index >= position.index {
             let _ = result_tx.send(Ok(position.index));
         } else {
             self.waiters.borrow_mut().push_back(CommitWaiter { position, result_tx });
@@ -473,7 +473,7 @@ impl<H: ControllerHost> Quorum<H> {
     }
 
     /// The last entry that is known to be committed.
-    pub fn applied(&self) -> LogPosition {
+    pub fn last_committed(&self) -> LogPosition {
         self.node.borrow().applied()
     }
 

@@ -150,9 +150,9 @@ impl<'a, H: ControllerHost> BrokerCall<'a, H> {
                 let command = registration(&request);
                 // A process that registers with the broker's existing data directory holds that directory's
                 // lock, so the previous process has exited.
-                let is_voter = self.is_voter()?;
+                let is_voter = self.is_one_of_several_voters()?;
                 let registered = self.controller.commit_with_view(move |view| {
-                    let continues = view.image.broker(command.id).and_then(|existing| {
+                    let is_continuation = view.image.broker(command.id).and_then(|existing| {
                         rejoin::is_continuation(
                             existing.incarnation_id,
                             command.incarnation_id,
@@ -160,11 +160,11 @@ impl<'a, H: ControllerHost> BrokerCall<'a, H> {
                         )
                     });
                     let is_restored = has_data
-                        && continues == Some(false)
+                        && is_continuation == Some(false)
                         && !view.planted.has(PlantedBug::DiskRollbackNotDetected);
                     // A directory that has lost only its metadata log has a new id, but its partitions are
                     // current.
-                    let is_intact = has_data && (!has_new_directory || continues == Some(true));
+                    let is_intact = has_data && (!has_new_directory || is_continuation == Some(true));
                     if is_restored {
                         // The broker records the restore, and then registers again as new.
                         return Ok(Decision::unchanged(Err(ErrorCode::INVALID_REGISTRATION)));
@@ -232,7 +232,7 @@ impl<'a, H: ControllerHost> BrokerCall<'a, H> {
     }
 
     /// Whether the sender is one of several voters, so that others rely on its votes and acknowledgements.
-    fn is_voter(&self) -> Result<bool, ControllerError> {
+    fn is_one_of_several_voters(&self) -> Result<bool, ControllerError> {
         let quorum = self.shard.metadata().quorum().ok_or(ControllerError::NotActive)?;
         let voters = quorum.members().voters;
         Ok(voters.len() > 1 && voters.contains(&self.sender))
@@ -252,7 +252,8 @@ impl<'a, H: ControllerHost> BrokerCall<'a, H> {
             host: listener.host.to_string(),
             port: listener.port,
         };
-        let (has_new_directory, is_voter) = (self.has_directory_changed(&node), self.is_voter()?);
+        let (has_new_directory, is_voter) =
+            (self.has_directory_changed(&node), self.is_one_of_several_voters()?);
         self.ensure_member(has_new_directory).await?;
         let recorded = self.controller.commit(move |image, _| register_node_directory(image, node, is_voter));
         let (outcome, index) = to_outcome(recorded.await)?;

@@ -50,7 +50,7 @@ pub(super) fn spawn_all<H: ControllerHost>(shard: &Rc<H>, term: u64) {
     if !config.is_standalone() {
         shard.spawn(Box::pin(watch_sessions(Rc::clone(shard), term)));
         if !config.internal_topics.is_empty() {
-            shard.spawn(Box::pin(size_internal_topics(Rc::clone(shard), term)));
+            shard.spawn(Box::pin(add_internal_topic_replicas(Rc::clone(shard), term)));
         }
         if let Some(interval) = config.leader_rebalance_interval {
             shard.spawn(Box::pin(rebalance_leaders(Rc::clone(shard), term, interval)));
@@ -195,7 +195,7 @@ async fn rebalance_leaders<H: ControllerHost>(shard: Rc<H>, term: u64, interval:
 
 /// Adds replicas to internal topics as brokers join, and warns once about each topic that is configured with
 /// replication factor 1.
-async fn size_internal_topics<H: ControllerHost>(shard: Rc<H>, term: u64) {
+async fn add_internal_topic_replicas<H: ControllerHost>(shard: Rc<H>, term: u64) {
     let targets = &shard.controller_config().internal_topics;
     let mut unreplicated: Vec<_> = targets.iter().filter(|topic| topic.replication_factor == 1).collect();
     loop {

@@ -201,8 +201,8 @@ pub async fn read_all<H: DataHost>(
     if let Some(rack) = &limits.rack {
         resolved.iter_mut().for_each(|resolved| resolved.select_read_replica(&*shard, rack));
     }
-    let is_empty = limits.max_bytes == 0 && limits.min_one_batch == MinOneBatch::Never;
-    let permit = match if is_empty { 0 } else { available_bytes(&resolved, &limits) } {
+    let reads_nothing = limits.max_bytes == 0 && limits.min_one_batch == MinOneBatch::Never;
+    let permit = match if reads_nothing { 0 } else { available_bytes(&resolved, &limits) } {
         0 => None,
         bytes => {
             let bytes = bytes.max(oversized_batch_bytes(&resolved, &limits).await);

@@ -149,15 +149,15 @@ impl<H: LogsHost> CleanerHost for ShardCleanerHost<H> {
         let setting = || self.shard.live_config().config.log_cleaner_io_max_bytes_per_second;
         let (configured, budgets) = (setting(), &self.shard.info().budgets);
         let has_producers = self.activity.borrow_mut().is_active(now, budgets.appended_batches.load(Relaxed));
-        let pace = || budgets.compaction_io.lock().unwrap_or_else(PoisonError::into_inner);
+        let limiter = || budgets.compaction_io.lock().unwrap_or_else(PoisonError::into_inner);
         let rate = effective_rate(configured, has_producers);
-        let mut delay = pace().delay(now, bytes, rate);
+        let mut delay = limiter().delay(now, bytes, rate);
         while !delay.is_zero() {
             runtime::sleep(delay.min(TICK)).await;
             delay = delay.saturating_sub(TICK);
             if setting() > configured {
                 // The remaining delay was computed for the lower rate, so discard it.
-                *pace() = Default::default();
+                *limiter() = Default::default();
                 return;
             }
         }

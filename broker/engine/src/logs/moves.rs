@@ -200,10 +200,10 @@ async fn copy_and_switch<H: LogsHost + ControllerHost>(
 /// more.
 fn throttle_ms(shard: &impl LogsHost, bytes: u64) -> u64 {
     let rate = throttle::rate(&shard.image(), LOG_DIR_MOVE_RATE, shard.broker_id());
-    let pace = &shard.info().budgets.moves;
-    pace.set_rate(rate.map_or(0, |rate| rate.max(1)));
-    pace.consume(bytes as usize);
-    pace.wait_ms(shard.now_ms())
+    let limiter = &shard.info().budgets.moves;
+    limiter.set_rate(rate.map_or(0, |rate| rate.max(1)));
+    limiter.consume(bytes as usize);
+    limiter.wait_ms(shard.now_ms())
 }
 
 /// Suspends or resumes the replica, in `directory` or its current one. Returns when the shard's image

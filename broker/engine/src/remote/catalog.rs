@@ -13,7 +13,7 @@ use storage::{PartitionId, TopicIdPartition};
 
 use super::RemoteHost;
 use crate::coordinators::operations;
-use crate::share::peers::{detached, leader_of};
+use crate::share::peers::{leader_of, run_detached};
 use crate::transactions::peers;
 
 const VERSION: i16 = 0;
@@ -58,7 +58,7 @@ pub(super) async fn send<H: RemoteHost>(
     let shard = Rc::clone(host);
     let pending =
         Box::pin(async move { peers::send_request(&shard, node, &request, VERSION, decode).await.ok() });
-    detached(&**host, pending).await.ok_or(ErrorCode::COORDINATOR_NOT_AVAILABLE)?
+    run_detached(&**host, pending).await.ok_or(ErrorCode::COORDINATOR_NOT_AVAILABLE)?
 }
 
 async fn submit<H: RemoteHost>(host: &Rc<H>, id: TopicIdPartition, command: Command) -> CatalogReply {

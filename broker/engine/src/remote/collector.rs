@@ -72,7 +72,7 @@ struct Listing {
     lease_epoch: u64,
     /// `Some` while a takeover is reversible: true for a restore, false for a reclaim. The previous owner
     /// never referenced the generations created after a restore.
-    takeover: Option<bool>,
+    takeover_is_restore: Option<bool>,
 }
 
 impl JobState {
@@ -80,7 +80,7 @@ impl JobState {
         self.first_listing.zip(latest).is_some_and(|(first, latest)| {
             first.next_point < latest.oldest_point
                 && first.lease_epoch < latest.lease_epoch
-                && latest.takeover.is_none_or(|is_restore| is_restore && self.is_own_garbage)
+                && latest.takeover_is_restore.is_none_or(|is_restore| is_restore && self.is_own_garbage)
         })
     }
 }
@@ -96,7 +96,7 @@ pub(super) async fn run<H: RemoteHost>(host: Rc<H>) {
     while !host.is_closing() {
         host.sleep(settings.ticks(INTERVAL_TICKS)).await;
         // During a restore the catalog lacks manifests.
-        if host.image().restoring().is_some() || probe::check_shared(&*host, &[]).is_err() {
+        if host.image().restoring().is_some() || probe::check_shared_bucket(&*host, &[]).is_err() {
             continue;
         }
         let (now_ms, owner) = (host.now_ms(), host.image().backup().map(|backup| backup.owner));
@@ -129,7 +129,7 @@ pub(super) async fn run<H: RemoteHost>(host: Rc<H>) {
                     state.marked.is_empty() || state.may_delete(listing),
                     "marked objects are deleted only after the listing permits it"
                 );
-                if probe::check_shared(&*host, &[]).is_ok()
+                if probe::check_shared_bucket(&*host, &[]).is_ok()
                     && let Err(TieringError::Bucket(error)) =
                         advance(&host, &topics, catalog_partition, job, state).await
                 {
@@ -208,13 +208,13 @@ async fn list<H: RemoteHost>(host: &Rc<H>, owner: Option<u64>) -> Option<Listing
     let backup = host.image().backup().filter(|backup| Some(backup.owner) == owner).cloned()?;
     let backup_store = host.remote().backup_store(backup.id).ok()?;
     let points = backup_store.points().await.ok()?;
-    let takeover = match points.has_predecessor(backup.owner) {
+    let takeover_is_restore = match points.has_predecessor(backup.owner) {
         true => {
             Some(backup_store.cluster_info(backup.owner).await.ok()?.is_some_and(|info| info.is_restored))
         }
         false => None,
     };
-    let lease_epoch = *probe::check_current(host).await.ok()?.last()?;
+    let lease_epoch = *probe::check_current_owner(host).await.ok()?.last()?;
     host.image().backup().filter(|known| (known.owner, known.lease_epoch) == (backup.owner, lease_epoch))?;
     let has_no_points =
         host.remote().settings.point_interval_ms == 0 && points.for_owner(backup.owner).kept.is_empty();
@@ -226,7 +226,7 @@ async fn list<H: RemoteHost>(host: &Rc<H>, owner: Option<u64>) -> Option<Listing
             (points.horizon(backup.owner).map_or(0, |oldest| oldest.number), points.next_number(backup.owner))
         }
     };
-    Some(Listing { oldest_point, next_point, lease_epoch, takeover })
+    Some(Listing { oldest_point, next_point, lease_epoch, takeover_is_restore })
 }
 
 /// Runs one step of a job: deletes the marked objects that are still deletable, and marks newly deletable

@@ -45,7 +45,9 @@ pub async fn compact_next<H: RemoteHost>(
         .filter(may_be_due)
         .min_by_key(|writer| writer.next_compaction_ms.get())
         .cloned();
-    let Some(writer) = writer.filter(|_| probe::check_shared(&**host, &[]).is_ok()) else { return false };
+    let Some(writer) = writer.filter(|_| probe::check_shared_bucket(&**host, &[]).is_ok()) else {
+        return false;
+    };
     let result = Box::pin(compact(host, &writer, cleaner, config, now_ms.0)).await;
     let backoff_ms = if matches!(result, Ok(true)) { 0 } else { settings.retention_interval_ms };
     writer.next_compaction_ms.set(host.now_ms() + backoff_ms.max(BACKOFF_TICKS * settings.tick_ms));

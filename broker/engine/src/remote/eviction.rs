@@ -139,7 +139,7 @@ pub(super) async fn verify_range<H: RemoteHost>(
     if host.replicas().planted().has(PlantedBug::EvictedUnverified) {
         return Ok(end);
     }
-    probe::check_shared(&**host, &[]).map_err(|_| TieringError::Outdated)?;
+    probe::check_shared_bucket(&**host, &[]).map_err(|_| TieringError::Outdated)?;
     let (_transfer, start) =
         (host.remote().transfer_permits.acquire().await, offsets.start.max(manifest.log_start));
     let overlaps = |extent: &&Extent| extent.end > start && extent.start < offsets.end;
@@ -191,10 +191,13 @@ fn try_charge_read(host: &impl RemoteHost, bytes: u64) -> bool {
     else {
         return false;
     };
-    let spare_ms = remote.eviction_reads_ms.get().map_or(BURST_MS, |used_ms| BURST_MS.min(now_ms - used_ms));
+    let spare_ms = remote
+        .verification_debt_until_ms
+        .get()
+        .map_or(BURST_MS, |debt_until_ms| BURST_MS.min(now_ms - debt_until_ms));
     if spare_ms >= 0 {
         remote
-            .eviction_reads_ms
+            .verification_debt_until_ms
             .set(Some(now_ms + -spare_ms.saturating_sub_unsigned(cost_ms.min(i64::MAX as u64 / 4))));
     }
     spare_ms >= 0

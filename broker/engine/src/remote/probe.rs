@@ -15,7 +15,7 @@ use storage::remote::RemoteError;
 use super::RemoteHost;
 use super::state::TieringError;
 use crate::controller::commands::sync_metadata;
-use crate::share::peers::detached;
+use crate::share::peers::run_detached;
 
 const LOGGER: &str = "broker::remote";
 
@@ -52,7 +52,7 @@ async fn probe<H: RemoteHost>(
     // List first, because some stores create a misspelled bucket on the first write.
     let mut brokers: BTreeSet<_> =
         bucket.list(&directory).await?.iter().filter_map(|name| name.parse().ok().map(BrokerId)).collect();
-    check_current(host).await?;
+    check_current_owner(host).await?;
     if tests_permissions {
         let name = format!("{directory}/probe-{broker_id}-{}", host.shard_id());
         bucket.put(&name, content.clone()).await?;
@@ -66,7 +66,7 @@ async fn probe<H: RemoteHost>(
 }
 
 /// Fails unless the last probe succeeded and found that all of `brokers` use this bucket.
-pub(super) fn check_shared(host: &impl RemoteHost, brokers: &[BrokerId]) -> Result<(), TieringError> {
+pub(super) fn check_shared_bucket(host: &impl RemoteHost, brokers: &[BrokerId]) -> Result<(), TieringError> {
     host.remote().bucket()?;
     let known = host.remote().probe_result.borrow().clone().ok_or(TieringError::NotProbed)??;
     let Some(absent) = brokers.iter().find(|broker| !known.contains(broker)) else { return Ok(()) };
@@ -95,7 +95,7 @@ pub(super) async fn check_bucket_identity(host: &impl RemoteHost) -> Result<(), 
 
 /// Fails if another cluster has taken over the backup, or if the bucket has a lease that this cluster's
 /// metadata lacks, which means that its disks are an outdated copy. Returns the lease epochs.
-pub(super) async fn check_current<H: RemoteHost>(host: &Rc<H>) -> Result<Vec<u64>, RemoteError> {
+pub(super) async fn check_current_owner<H: RemoteHost>(host: &Rc<H>) -> Result<Vec<u64>, RemoteError> {
     let Some(backup) = host.image().backup().cloned() else { return Ok(Vec::new()) };
     let backup_store = host.remote().backup_store(backup.id)?;
     let mut leases = backup_store.leases(backup.owner).await?;
@@ -112,7 +112,8 @@ pub(super) async fn check_current<H: RemoteHost>(host: &Rc<H>) -> Result<Vec<u64
     if unknown_lease().is_some() {
         let shard = Rc::clone(host);
         let synced =
-            detached(&**host, Box::pin(async move { sync_metadata(&shard, SYNC_TIMEOUT).await.ok() })).await;
+            run_detached(&**host, Box::pin(async move { sync_metadata(&shard, SYNC_TIMEOUT).await.ok() }))
+                .await;
         if let Some(name) = unknown_lease().map(|epoch| backup_store.lease_name(backup.owner, epoch)) {
             let cause = "this broker does not know it, and the controller does not respond".to_owned();
             return Err(match synced {

@@ -106,7 +106,7 @@ async fn verify<H: RemoteHost>(
     let offsets = offsets.start.max(*verified_end)..offsets.end;
     let overlaps = |extent: &&Extent| extent.end.min(offsets.end) > extent.start.max(offsets.start);
     for extent in manifest.extents.iter().filter(overlaps) {
-        probe::check_shared(&**host, &[]).map_err(|_| TieringError::Outdated)?;
+        probe::check_shared_bucket(&**host, &[]).map_err(|_| TieringError::Outdated)?;
         for chunk in remote.downloads()?.chunks(id, extent).await?.iter().filter(overlaps) {
             match verify_chunk(&**host, id, chunk, offsets.start).await {
                 Err(TieringError::Bucket(cause)) => {

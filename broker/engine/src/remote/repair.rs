@@ -223,7 +223,7 @@ fn leader_writer<H: RemoteHost>(
         "This broker does not lead the partition.".to_owned(),
     ))?;
     let writer = log.config().tiering.and_then(|_| ManifestWriter::for_log(host, &log));
-    probe::check_shared(host, &[])?;
+    probe::check_shared_bucket(host, &[])?;
     writer.ok_or_else(|| BackupError::invalid("The topic is not tiered."))
 }
 

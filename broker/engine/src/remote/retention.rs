@@ -21,7 +21,7 @@ pub(super) async fn expire<H: RemoteHost>(
     let raise = |manifest: &mut Manifest| {
         // A page that could not be read expires as a whole.
         let mut without_pages = manifest.clone();
-        without_pages.expire(&manifest.extents, &log.config(), writer.untiered_bytes(), now_ms);
+        without_pages.expire(&manifest.extents, &log.config(), writer.pending_upload_bytes(), now_ms);
         manifest.raise_log_start(without_pages.log_start);
         if manifest.log_start >= log.local_start_offset() || manifest.extents.is_empty() {
             manifest.raise_log_start(if local_end > log.local_start_offset() {
@@ -54,7 +54,9 @@ async fn drop_chunks<H: RemoteHost>(
         let is_lost = writer.damage_state.damage.borrow().iter().any(|damage| damage.extent == first);
         let oldest = if !first.is_page {
             manifest.extents.iter().copied().take_while(|extent| !extent.is_page).collect()
-        } else if probe::check_shared(&**host, &[]).is_err() || is_lost && first.end > manifest.log_start {
+        } else if probe::check_shared_bucket(&**host, &[]).is_err()
+            || is_lost && first.end > manifest.log_start
+        {
             break;
         } else {
             let _transfer = host.remote().transfer_permits.acquire().await;
@@ -70,7 +72,7 @@ async fn drop_chunks<H: RemoteHost>(
         let now_ms = validated_now_ms(&**host);
         manifest = writer
             .commit(host, |manifest| {
-                Some(manifest.expire(&oldest, &log.config(), writer.untiered_bytes(), now_ms))
+                Some(manifest.expire(&oldest, &log.config(), writer.pending_upload_bytes(), now_ms))
             })
             .await?;
         if manifest.extents.first().is_some_and(|next| next.object == first.object) {

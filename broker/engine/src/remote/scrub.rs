@@ -156,7 +156,7 @@ pub(super) async fn run_checks<H: RemoteHost>(host: Rc<H>) {
             (writer.damage_state.checked_ms.get(), !is_urgent)
         });
         let mut listed = 0;
-        if let Some(writer) = next.filter(|_| probe::check_shared(&*host, &[]).is_ok()) {
+        if let Some(writer) = next.filter(|_| probe::check_shared_bucket(&*host, &[]).is_ok()) {
             match Box::pin(check(&host, &writer)).await {
                 Ok(checked) => listed = checked.inventory.chunks.len() + checked.inventory.unlisted.len(),
                 Err(error @ (TieringError::Bucket(_) | TieringError::Log(_) | TieringError::Batch(_))) => {
@@ -286,7 +286,8 @@ pub(super) async fn run_passes<H: RemoteHost>(host: Rc<H>) {
         let ids = remote.writers.borrow().keys().copied().collect();
         for id in rotated(&*host, ids) {
             let Some(writer) = remote.writers.borrow().get(&id).cloned() else { continue };
-            let Some(manifest) = writer.log.manifest().filter(|_| probe::check_shared(&*host, &[]).is_ok())
+            let Some(manifest) =
+                writer.log.manifest().filter(|_| probe::check_shared_bucket(&*host, &[]).is_ok())
             else {
                 continue;
             };

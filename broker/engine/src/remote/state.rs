@@ -169,7 +169,7 @@ pub struct RemoteState<H: Host> {
     pub(super) point_cache: super::recovery::PointCache,
     /// The state of the rate limiter for verification reads before eviction: the time at which the bytes read
     /// so far would be complete at the scrub rate.
-    pub(super) eviction_reads_ms: Cell<Option<MonotonicMs>>,
+    pub(super) verification_debt_until_ms: Cell<Option<MonotonicMs>>,
     pub(super) rebuilds: super::jobs::Jobs<super::repair::RebuildPlan>,
     pub(super) recovery_permits: Semaphore,
     pub(super) packed_bytes: Counter,
@@ -203,7 +203,7 @@ impl<H: Host> RemoteState<H> {
             backup: Default::default(),
             health: Default::default(),
             point_cache: Default::default(),
-            eviction_reads_ms: Cell::default(),
+            verification_debt_until_ms: Cell::default(),
             rebuilds: Default::default(),
             recovery_permits: Semaphore::new(RECOVERIES_MAX),
             packed_bytes: Counter::default(),
@@ -309,7 +309,7 @@ impl<H: Host> RemoteState<H> {
             (
                 "broker_remote_upload_lag_bytes",
                 "Bytes not yet in the bucket, of the tiered partitions that the shard leads.",
-                writers.values().map(|writer| writer.untiered_bytes()).sum(),
+                writers.values().map(|writer| writer.pending_upload_bytes()).sum(),
             ),
             ("broker_remote_memory_used_bytes", "Memory of uploads and downloads, in bytes.", memory),
             (

@@ -58,7 +58,7 @@ pub(super) async fn upload<H: RemoteHost>(
     end: Offset,
 ) -> Result<(), TieringError> {
     let transfer = host.remote().transfer_permits.acquire().await;
-    probe::check_shared(
+    probe::check_shared_bucket(
         &**host,
         &host.partition_state(&writer.log.id()).ok_or(TieringError::Outdated)?.in_sync_replicas,
     )?;

@@ -87,7 +87,7 @@ impl<D: Disk> ManifestWriter<D> {
     }
 
     /// Estimates the bytes that have not been uploaded.
-    pub(crate) fn untiered_bytes(&self) -> u64 {
+    pub(crate) fn pending_upload_bytes(&self) -> u64 {
         let Some(manifest) = self.log.manifest() else { return 0 };
         let from = manifest.end.max(self.log.local_start_offset());
         self.log.available_bytes(from, self.log.offsets().log_end_offset, usize::MAX).unwrap_or(0) as u64

@@ -87,15 +87,15 @@ impl Balancer {
             })?;
             self.usage = sizes::collect(shard, &unfenced, settings.reserve_bytes).await;
         }
-        let (sizes, capacity) = self.usage.as_mut()?;
+        let (sizes, disk_budget) = self.usage.as_mut()?;
         let cordoned: Vec<BrokerId> = controller.inspect(|image, _| {
             image.brokers().map(|broker| broker.id).filter(|id| image.is_cordoned(*id)).collect()
         })?;
-        full.iter().chain(&cordoned).for_each(|id| capacity.set(id.0, 0, 0, 0));
+        full.iter().chain(&cordoned).for_each(|id| disk_budget.set(id.0, 0, 0, 0));
         if !dead.is_empty() {
             let size = |topic: &str, partition| sizes.get(topic, partition);
             let replaced = controller.commit_with_view(|view| {
-                Ok(replace_replicas(view, &dead, capacity, size, settings.moves_max))
+                Ok(replace_replicas(view, &dead, disk_budget, size, settings.moves_max))
             });
             if let (partitions @ 1.., _) = replaced.await.ok()? {
                 let brokers: Vec<i32> = dead.iter().map(|id| id.0).collect();
@@ -129,7 +129,7 @@ impl Balancer {
             let mut placements = controller.inspect(|image, _| placement(image))?;
             placements.retain(|entry| entry.replicas.iter().all(|id| racks.contains_key(id)));
             placements.iter_mut().for_each(|entry| entry.bytes = sizes.get(&entry.topic, entry.partition));
-            self.planned = plan(&**shard, placements, racks, capacity).await;
+            self.planned = plan(&**shard, placements, racks, disk_budget).await;
         }
         if !self.planned.is_empty() {
             let started = controller
@@ -144,14 +144,14 @@ async fn plan(
     shard: &impl ControllerHost,
     before: Vec<PartitionPlacement>,
     racks: &Racks,
-    capacity: &mut DiskBudget,
+    disk_budget: &mut DiskBudget,
 ) -> VecDeque<Move> {
-    let mut plan = Plan::new(&before, racks, capacity.clone());
+    let mut plan = Plan::new(&before, racks, disk_budget.clone());
     while (0..STEPS_PER_YIELD).all(|_| plan.step()) {
         shard.sleep(PLANNING_PAUSE).await;
     }
     let after;
-    (after, *capacity) = plan.finish();
+    (after, *disk_budget) = plan.finish();
     let changes = before.into_iter().zip(after).filter(|(from, to)| from != to);
     let moves: VecDeque<Move> = changes.map(|(from, to)| Move { from, to: to.replicas }).collect();
     if !moves.is_empty() {

@@ -39,7 +39,7 @@ pub(super) async fn collect<H: ControllerHost>(
     reserve_bytes: u64,
 ) -> Option<(PartitionSizes, DiskBudget)> {
     let (links, mut sizes) = (RpcClient::new(Purpose::Repair), PartitionSizes::default());
-    let mut capacity = DiskBudget::default();
+    let mut disk_budget = DiskBudget::default();
     let request =
         request_frame(&DescribeLogDirsRequest { topics: None, ..Default::default() }, VERSION).ok()?;
     for broker in brokers {
@@ -56,7 +56,7 @@ pub(super) async fn collect<H: ControllerHost>(
             let replicas = result.topics.iter().flat_map(|topic| &topic.partitions);
             let used = replicas.filter_map(|replica| u64::try_from(replica.partition_size).ok()).sum();
             if let Ok(free) = result.usable_bytes.try_into() {
-                capacity.set(broker.0, used, free, reserve_bytes);
+                disk_budget.set(broker.0, used, free, reserve_bytes);
             }
         }
         for topic in response.results.iter().flat_map(|result| &result.topics) {
@@ -67,7 +67,7 @@ pub(super) async fn collect<H: ControllerHost>(
             }
         }
     }
-    Some((sizes, capacity))
+    Some((sizes, disk_budget))
 }
 
 /// Encodes this broker's DescribeLogDirs response. All shards must have opened their logs.

@@ -243,7 +243,7 @@ async fn truncate_divergent_tail<H: Host>(
 ) -> Result<(), ReadError> {
     let floor = hosted.replica.borrow().log().start();
     let truncate = async || host.store().truncate_to_last_batch(&hosted.id, floor, common_end).await;
-    let end = retry_while_full(host, hosted, truncate).await?;
+    let end = retry_while_blocked(host, hosted, truncate).await?;
     if end <= common_end {
         hosted.replica.borrow_mut().on_truncated(end);
         on_truncated(host, hosted, None, Some(end), effects);
@@ -283,11 +283,13 @@ async fn truncate_durably<H: Host>(
 ) -> Result<(), ReadError> {
     let restart_at = restart.as_ref().map(|(offset, _)| *offset);
     if let Some((offset, seed)) = restart {
-        retry_while_full(host, hosted, async || host.store().restart_with(&hosted.id, offset, &seed).await)
-            .await?;
+        retry_while_blocked(host, hosted, async || {
+            host.store().restart_with(&hosted.id, offset, &seed).await
+        })
+        .await?;
     }
     if let Some(to) = truncate_to {
-        retry_while_full(host, hosted, async || host.store().truncate_to(&hosted.id, to).await).await?;
+        retry_while_blocked(host, hosted, async || host.store().truncate_to(&hosted.id, to).await).await?;
     }
     if restart_at.is_some() || truncate_to.is_some() {
         on_truncated(host, hosted, restart_at, truncate_to, effects);
@@ -315,7 +317,7 @@ fn on_truncated<H: Host>(
 
 /// Retries a truncation until there is disk space to flush the remaining log to segments. Also waits for the
 /// repair of corrupt or missing records that the truncation needs.
-pub(super) async fn retry_while_full<H: Host, T>(
+pub(super) async fn retry_while_blocked<H: Host, T>(
     host: &Rc<H>,
     hosted: &HostedReplica<H::Disk>,
     operation: impl AsyncFn() -> Result<T, ReadError>,

@@ -12,7 +12,7 @@ use storage::disk::Disk;
 use storage::partition::Stash;
 use storage::{Offset, PartitionLog};
 
-use super::follower::{is_current, retry_while_full};
+use super::follower::{is_current, retry_while_blocked};
 use super::host::Host;
 use super::hosted_replica::HostedReplica;
 
@@ -76,7 +76,7 @@ pub(super) async fn reconcile<H: Host>(
         // Records of the copy must no longer be acknowledged.
         hosted.reset();
         let restored =
-            retry_while_full(host, hosted, async || host.store().restore_stash(&hosted.id).await).await;
+            retry_while_blocked(host, hosted, async || host.store().restore_stash(&hosted.id).await).await;
         hosted.reset();
         if let Err(error) = restored {
             return broker_log::error!(partition = %hosted.id, %error, "cannot restore the former log");

@@ -151,7 +151,7 @@ pub async fn serve_leader<H: LinkedHost>(host: Rc<H>, link: Rc<H::Link>, link_nu
         replies: RefCell::default(),
         stored_bytes: Cell::new(0),
         // A small fraction of the flow control window.
-        credit_threshold_bytes: host.replicas().sizes.in_flight as u64 / 16,
+        credit_threshold_bytes: host.replicas().sizes.in_flight_bytes as u64 / 16,
         signal: WakeSignal::new(),
         is_closed_locally: Cell::new(false),
     });

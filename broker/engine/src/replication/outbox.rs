@@ -31,17 +31,17 @@ const LOGGER: &str = "broker::replication::outbox";
 #[derive(Debug, Clone, Copy)]
 pub struct FrameSizes {
     /// The frame size at which no more partitions are added.
-    pub frame: usize,
+    pub frame_bytes: usize,
     /// The maximum per partition and frame, unless a single batch is larger.
-    pub partition: usize,
+    pub partition_bytes: usize,
     /// The flow control window: the unacknowledged bytes at which sending pauses.
-    pub in_flight: usize,
+    pub in_flight_bytes: usize,
 }
 
 impl Default for FrameSizes {
     /// The sizes for real brokers. The simulator uses smaller ones.
     fn default() -> Self {
-        FrameSizes { frame: 1 << 20, partition: 512 << 10, in_flight: 8 << 20 }
+        FrameSizes { frame_bytes: 1 << 20, partition_bytes: 512 << 10, in_flight_bytes: 8 << 20 }
     }
 }
 
@@ -114,7 +114,7 @@ pub struct Outbox {
     watermark_only: RefCell<Vec<TopicIdPartition>>,
     /// The time at which `watermark_only` became non-empty.
     watermark_only_since_ms: Cell<MonotonicMs>,
-    in_flight: Cell<usize>,
+    in_flight_bytes: Cell<usize>,
     limit: Cell<FrameLimit>,
     /// The partitions whose next batch exceeds the follower's frame limit.
     oversized: RefCell<PartitionQueue>,
@@ -167,7 +167,7 @@ impl Outbox {
             unreadable: RefCell::default(),
             watermark_only: RefCell::default(),
             watermark_only_since_ms: Cell::default(),
-            in_flight: Cell::new(0),
+            in_flight_bytes: Cell::new(0),
             limit: Cell::default(),
             oversized: RefCell::default(),
             oversized_since_ms: Cell::new(MonotonicMs::default()),
@@ -198,7 +198,7 @@ impl Outbox {
 
     /// Resets flow control and reschedules the parked partitions for a new link.
     pub(super) fn reset(&self) {
-        self.in_flight.set(0);
+        self.in_flight_bytes.set(0);
         self.on_readable();
         self.retry_oversized();
         self.signal.wake();
@@ -227,8 +227,8 @@ impl Outbox {
     /// Applies flow control credit from the follower.
     pub fn on_credit(&self, bytes: u64) {
         let bytes = usize::try_from(bytes).unwrap_or(usize::MAX);
-        self.in_flight.set(self.in_flight.get().saturating_sub(bytes));
-        if self.in_flight.get() == 0 {
+        self.in_flight_bytes.set(self.in_flight_bytes.get().saturating_sub(bytes));
+        if self.in_flight_bytes.get() == 0 {
             self.update_limit(FrameLimit::on_all_acked);
         }
         self.signal.wake();
@@ -236,7 +236,7 @@ impl Outbox {
 
     /// Returns whether the flow control window is full.
     pub fn is_full(&self) -> bool {
-        self.in_flight.get() >= self.sizes.in_flight
+        self.in_flight_bytes.get() >= self.sizes.in_flight_bytes
     }
 
     fn pop_ready(&self) -> Option<TopicIdPartition> {
@@ -303,7 +303,7 @@ impl Outbox {
             true => usize::MAX,
             false => self.limit.get().max_bytes(),
         };
-        let frame_bytes = self.sizes.frame.min(limit_bytes);
+        let frame_bytes = self.sizes.frame_bytes.min(limit_bytes);
         let mut builder = AppendsBuilder::default();
         let (mut served, mut delayed) = (Vec::new(), Vec::new());
         let mut throttle_ms = None;
@@ -312,7 +312,7 @@ impl Outbox {
         {
             let Some(hosted) = host.replicas().get(&id) else { continue };
             let used = builder.bytes() + PARTITION_HEADER_BYTES;
-            let target_bytes = (frame_bytes - used).min(self.sizes.partition);
+            let target_bytes = (frame_bytes - used).min(self.sizes.partition_bytes);
             let budget =
                 FrameBudget { target_bytes, limit_bytes: limit_bytes - used, is_first: builder.is_empty() };
             match self.next_action(host, &hosted, budget, sends_watermarks).await {
@@ -357,7 +357,7 @@ impl Outbox {
             return (None, throttle_ms);
         }
         invariant!(builder.bytes() <= limit_bytes, "a frame fits the follower's size limit");
-        self.in_flight.set(self.in_flight.get() + builder.bytes());
+        self.in_flight_bytes.set(self.in_flight_bytes.get() + builder.bytes());
         self.update_limit(|limit| limit.on_sent(builder.bytes()));
         (Some(builder.finish()), throttle_ms)
     }

@@ -51,8 +51,8 @@ pub fn rates(
             let id = TopicIdPartition::new(topic.id, index);
             let shard = || log_dirs.owner(&id, partition, leader, shards);
             let is_out_of_sync = |id: &BrokerId| !partition.in_sync_replicas.contains(id);
-            let is_led = partition.leader == leader;
-            if is_led
+            let is_leader = partition.leader == leader;
+            if is_leader
                 && is_leader_throttled(&topic.configs, index, leader)
                 && partition.replicas.iter().any(is_out_of_sync)
             {
@@ -63,7 +63,7 @@ pub fn rates(
                 && is_follower_throttled(&topic.configs, index, follower)
             {
                 leaders.insert(partition.leader);
-                if is_led {
+                if is_leader {
                     sending_shards.follower.insert(shard());
                 }
             }

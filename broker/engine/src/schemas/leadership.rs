@@ -27,7 +27,7 @@ use tokio::sync::Mutex;
 use super::{SchemaHost, leader_partition, schemas_topic};
 use crate::controller::commands::sync_metadata;
 use crate::data::partitions::{self, LocalPartition};
-use crate::share::peers::detached;
+use crate::share::peers::run_detached;
 use crate::transactions::peers;
 
 const VERSION: i16 = 4;
@@ -50,7 +50,9 @@ pub(super) async fn is_confirmed<H: SchemaHost>(host: &Rc<H>, epoch: LeaderEpoch
     let by_quorum = async {
         host.sleep(QUORUM_DELAY).await;
         let shard = Rc::clone(host);
-        detached(&**host, Box::pin(async move { sync_metadata(&shard, TIMEOUT).await.ok() })).await.ok_or(())
+        run_detached(&**host, Box::pin(async move { sync_metadata(&shard, TIMEOUT).await.ok() }))
+            .await
+            .ok_or(())
     };
     let either = select_ok([by_replicas.map(|all| all.map(drop)).boxed_local(), by_quorum.boxed_local()]);
     let is_confirmed = host.timeout(TIMEOUT, either).await.is_some_and(|outcome| outcome.is_ok());
@@ -75,7 +77,7 @@ async fn probe<H: SchemaHost>(host: &Rc<H>, replica: BrokerId, epoch: LeaderEpoc
         };
         peers::send_request(&shard, replica, &request, VERSION, decode).await.ok()?
     };
-    detached(&**host, Box::pin(pending)).await
+    run_detached(&**host, Box::pin(pending)).await
 }
 
 /// Responds to a probe, with `FENCED_LEADER_EPOCH` if this node's replica has seen a later epoch.

@@ -25,7 +25,7 @@ use crate::data::append_queue::AppendQueue;
 use crate::data::leader_log::LeaderLog;
 use crate::data::partitions::{self, LeaderPartition, TopicName};
 use crate::remote::{RemoteHost, catalog};
-use crate::share::peers::{detached, leader_of};
+use crate::share::peers::{leader_of, run_detached};
 use crate::transactions::peers;
 
 const VERSION: i16 = 0;
@@ -109,7 +109,7 @@ pub async fn send_to_leader<H: SchemaHost>(
     let shard = Rc::clone(host);
     let pending =
         Box::pin(async move { peers::send_request(&shard, node, &request, VERSION, decode).await.ok() });
-    detached(&**host, pending).await.ok_or(ErrorCode::NETWORK_EXCEPTION)?
+    run_detached(&**host, pending).await.ok_or(ErrorCode::NETWORK_EXCEPTION)?
 }
 
 /// Handles another node's registry request, and passes other requests to [`catalog::handle`].

@@ -96,7 +96,7 @@ async fn write_batch<H: ShareHost>(
     loop {
         let budget = &host.share_partitions().dead_letter_budget;
         let build_permit = budget.acquire(2 * READ_BYTES).await;
-        let letters = read_letters(&**host, hosted, due.clone(), config.clone()).await?;
+        let letters = read_source_records(&**host, hosted, due.clone(), config.clone()).await?;
         let (builder, end) = host.offload(move || letters.build(max_bytes)).await?;
         let (count, bytes) = (builder.record_count(), builder.uncompressed_size());
         // The append may wait for seconds, and needs only the batch.
@@ -123,7 +123,7 @@ async fn write_batch<H: ShareHost>(
     }
 }
 
-async fn read_letters<H: ShareHost>(
+async fn read_source_records<H: ShareHost>(
     host: &H,
     hosted: &HostedSharePartition<H::Disk>,
     due: Vec<(Range<i64>, i16, ArchiveCause)>,

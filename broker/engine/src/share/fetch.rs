@@ -68,14 +68,14 @@ impl ShareFetch {
     /// See [`FetchBudget`] for the limits. The first batch may exceed `max_bytes`.
     pub fn new(
         holder: Arc<Holder>,
-        records: i32,
+        max_records: i32,
         is_strict: bool,
         batch_size: i32,
         max_bytes: usize,
     ) -> Self {
         let budget = FetchBudget {
             holder: holder.id,
-            records: records.into(),
+            records: max_records.into(),
             is_strict,
             batch_size: batch_size.into(),
             is_first: true,

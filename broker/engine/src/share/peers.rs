@@ -36,7 +36,7 @@ pub(crate) fn leader_of(host: &impl ShareHost, id: TopicIdPartition) -> Option<B
 
 /// Runs a request to another node in a task of its own, so that a timeout does not interrupt a frame on the
 /// link. Returns `None` if it fails or exceeds `TIMEOUT`.
-pub(crate) async fn detached<R: 'static>(
+pub(crate) async fn run_detached<R: 'static>(
     host: &impl ShareHost,
     request: impl Future<Output = Option<R>> + 'static,
 ) -> Option<R> {
@@ -79,7 +79,7 @@ pub(super) async fn send_to_coordinator<H: ShareHost>(
         ErrorCode::NONE => decode(&response.state).ok_or(ErrorCode::COORDINATOR_NOT_AVAILABLE),
         code => Err(code),
     };
-    let pending = detached(
+    let pending = run_detached(
         &**host,
         Box::pin(async move { peers::send_request(&shard, node, &request, 0, parse).await.ok() }),
     );
@@ -115,7 +115,7 @@ pub(super) async fn append<H: ShareHost>(
     if node == host.broker_id() {
         return append_local(host, id, batch).await;
     }
-    let pending = detached(&**host, async move {
+    let pending = run_detached(&**host, async move {
         let request = AppendDeadLettersRequest {
             topic_id: id.topic_id,
             partition: id.partition.0,

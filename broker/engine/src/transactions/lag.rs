@@ -186,7 +186,7 @@ async fn list_remote_offsets<H: TransactionHost>(
 ) -> PartitionOffsets {
     let image = host.image();
     let mut ids = HashMap::new();
-    let topic_partitions = |topic_partitions: &[TopicIdPartition]| {
+    let to_request_topic = |topic_partitions: &[TopicIdPartition]| {
         let partition = |id: &TopicIdPartition| ListOffsetsPartition {
             partition_index: id.partition.0,
             timestamp,
@@ -201,7 +201,7 @@ async fn list_remote_offsets<H: TransactionHost>(
             ..Default::default()
         })
     };
-    let topics = partitions.chunk_by(|a, b| a.topic_id == b.topic_id).filter_map(topic_partitions);
+    let topics = partitions.chunk_by(|a, b| a.topic_id == b.topic_id).filter_map(to_request_topic);
     let request = ListOffsetsRequest { replica_id: -1, topics: topics.collect(), ..Default::default() };
     drop(image);
     let pending =
@@ -233,8 +233,8 @@ pub async fn handle<'q, H: TransactionHost>(
         let image = host.image();
         let resolve = |topic: &str, index: i32| {
             let topic = image.topic(topic)?;
-            let is_led = topic.partition(PartitionId(index))?.leader == host.broker_id();
-            is_led.then(|| TopicIdPartition::new(topic.id, PartitionId(index)))
+            let is_leader = topic.partition(PartitionId(index))?.leader == host.broker_id();
+            is_leader.then(|| TopicIdPartition::new(topic.id, PartitionId(index)))
         };
         let resolve_topic = |topic: &ListOffsetsTopic<'_>| {
             let ids =

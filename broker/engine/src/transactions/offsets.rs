@@ -35,9 +35,9 @@ pub async fn commit<H: TransactionHost>(
     decision: impl FnOnce(&mut GroupCoordinator, Now, ReplyToken) -> Output + 'static,
 ) -> Result<GroupReply, ErrorCode> {
     let coordinators = CoordinatorHost::<GroupCoordinator>::coordinators(&*host);
-    let log = coordinators.partition(partition)?.log.log().id();
+    let offsets_partition = coordinators.partition(partition)?.log.log().id();
     let OffsetsClient { transactional_id, producer, version } = client;
-    let request = AdmissionRequest { transactional_id, producer, version, partition: log };
+    let request = AdmissionRequest { transactional_id, producer, version, partition: offsets_partition };
     let submitted = admission::run(&host, request, move |host, verdict| {
         verdict.map_err(map_error)?;
         Ok::<_, ErrorCode>(operations::submit_now(host, partition, decision))

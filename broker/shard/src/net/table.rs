@@ -43,7 +43,7 @@ pub struct ConnectionLimits {
     /// `socket.request.max.bytes`
     pub frame_bytes_max: usize,
     /// `sasl.server.max.receive.size`
-    pub login_frame_bytes_max: usize,
+    pub sasl_frame_bytes_max: usize,
     /// Whether each listener requires SASL authentication.
     pub sasl_listeners: Vec<bool>,
     /// `max.connections`, across all shards.
@@ -75,7 +75,7 @@ impl From<&Config> for ConnectionLimits {
     fn from(config: &Config) -> Self {
         ConnectionLimits {
             frame_bytes_max: config.socket_request_max_bytes as usize,
-            login_frame_bytes_max: config.sasl_server_max_receive_size as usize,
+            sasl_frame_bytes_max: config.sasl_server_max_receive_size as usize,
             sasl_listeners: config
                 .client_listeners()
                 .unwrap_or_default()

@@ -176,11 +176,11 @@ impl ZeroCopySends {
     }
 
     fn complete(&mut self, completion: Completion, counters: &ZeroCopyCounters) {
-        let sends = completion.last.wrapping_sub(completion.first);
-        counters.completed.add(u64::from(sends) + 1);
+        let last_delta = completion.last.wrapping_sub(completion.first);
+        counters.completed.add(u64::from(last_delta) + 1);
         for pending in &mut self.pending {
             // Sequence numbers wrap.
-            if pending.sequence.wrapping_sub(completion.first) <= sends && !pending.slices.is_empty() {
+            if pending.sequence.wrapping_sub(completion.first) <= last_delta && !pending.slices.is_empty() {
                 pending.slices = Vec::new();
                 self.pending_bytes -= pending.bytes;
             }
@@ -189,7 +189,7 @@ impl ZeroCopySends {
             self.pending.pop_front();
         }
         if completion.was_copied {
-            counters.copied.add(u64::from(sends) + 1);
+            counters.copied.add(u64::from(last_delta) + 1);
             if self.mode == ZeroCopy::Auto && self.state == State::On {
                 self.state = State::Off;
                 counters.disabled.increment();

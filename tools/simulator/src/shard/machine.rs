@@ -101,10 +101,10 @@ impl Machine {
             ..LogConfig::default()
         };
         let frame_sizes = FrameSizes {
-            frame: one_of(&[1_000, 4_000, 1 << 20]),
-            partition: one_of(&[100, 1_000, 1 << 20]),
+            frame_bytes: one_of(&[1_000, 4_000, 1 << 20]),
+            partition_bytes: one_of(&[100, 1_000, 1 << 20]),
             // The same on all brokers, because followers acknowledge after a fixed fraction of this limit.
-            in_flight: 16_000,
+            in_flight_bytes: 16_000,
         };
         let shard_config = ShardConfig {
             broker_id,

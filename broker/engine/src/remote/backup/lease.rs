@@ -68,7 +68,7 @@ pub(in crate::remote) async fn run<H: RemoteHost>(host: Rc<H>) {
             Err(error @ TieringError::Bucket(RemoteError::Outdated(_) | RemoteError::Superseded(_))) => {
                 remote.backup.held_lease.set(None);
                 remote.probe_signal.wake();
-                if probe::check_shared(&*host, &[]).is_ok() {
+                if probe::check_shared_bucket(&*host, &[]).is_ok() {
                     remote.record_failure(host.now_ms(), "renewing the lease", &error);
                 }
                 host.sleep(settings.ticks(MARGIN_TICKS)).await;
@@ -88,7 +88,7 @@ pub(super) async fn check<H: RemoteHost>(
 ) -> Result<(Vec<u64>, RestorePoints), TieringError> {
     let backup_store = host.remote().backup_store(backup.id)?;
     let points = backup_store.points().await?;
-    let leases = probe::check_current(host).await?;
+    let leases = probe::check_current_owner(host).await?;
     // Release 0.3.0 writes no leases, so also check whether the newest restore point is ahead of this
     // cluster's metadata.
     if let Some(newest) = points.for_owner(backup.owner).kept.last().copied()

@@ -172,7 +172,7 @@ async fn pack_log<H: RemoteHost>(
     is_behind: bool,
 ) -> Result<Option<(PackEntry, PackedState)>, TieringError> {
     cut.stop_uploads();
-    let is_whole = is_fully_packed(log.topic());
+    let packs_whole_log = is_fully_packed(log.topic());
     let (manifest, first, end) = match log.config().tiering {
         Some(tiering) => {
             let mut manifest = Manifest::clone(
@@ -186,7 +186,7 @@ async fn pack_log<H: RemoteHost>(
             let (first, packed) = (manifest.end, last.map_or(Offset::ZERO, |last| last.end));
             (Some(manifest), first, if is_behind { first.max(packed) } else { cut.end })
         }
-        None => (None, if is_whole { log.local_start_offset() } else { cut.end }, cut.end),
+        None => (None, if packs_whole_log { log.local_start_offset() } else { cut.end }, cut.end),
     };
     let version = manifest.as_ref().map(|manifest| (manifest.generation, manifest.revision, manifest.end));
     let check = || {
@@ -199,7 +199,7 @@ async fn pack_log<H: RemoteHost>(
         return Ok(None);
     }
     // Compaction may have removed a tombstone or a marker that the packs lack.
-    let is_rewritten = |offset| is_whole && log.rewritten_below() > offset;
+    let is_rewritten = |offset| packs_whole_log && log.rewritten_below() > offset;
     let last = last.filter(|last| {
         first < last.end && !is_rewritten(last.end) && last.version.is_none_or(|(.., end)| end <= first)
     });

@@ -49,11 +49,12 @@ pub(super) async fn run<H: RemoteHost>(
     let (_, points) = lease::check(host, backup).await?;
     let (token, brokers) = (host.random_bits(), active_brokers(&**host));
     // `Prepare` also opens the links to the brokers, which would take too long during the pause.
-    let prepared = join_all(brokers.iter().map(async |node| match probe::check_shared(&**host, &[*node]) {
-        Ok(()) => send_step(host, *node, token, &Step::Prepare).await,
-        Err(error) => Report::failed(error),
-    }))
-    .await;
+    let prepared =
+        join_all(brokers.iter().map(async |node| match probe::check_shared_bucket(&**host, &[*node]) {
+            Ok(()) => send_step(host, *node, token, &Step::Prepare).await,
+            Err(error) => Report::failed(error),
+        }))
+        .await;
     let nodes: Vec<_> = brokers
         .into_iter()
         .zip(&prepared)
@@ -223,8 +224,8 @@ fn check_complete(
         for (partition, state) in topic.indexed_partitions() {
             let id = TopicIdPartition::new(topic.id, partition);
             // An untiered partition is restored empty anyway.
-            let is_dispensable = !is_tiered && !topic.is_internal() && !state.leader.is_some();
-            if is_dispensable || reported.contains(&Leadership { id, epoch: state.leader_epoch, is_tiered }) {
+            let is_optional = !is_tiered && !topic.is_internal() && !state.leader.is_some();
+            if is_optional || reported.contains(&Leadership { id, epoch: state.leader_epoch, is_tiered }) {
                 continue;
             }
             if !allows_partial {
@@ -293,10 +294,10 @@ pub(super) async fn retire<H: RemoteHost>(host: &Rc<H>, backup: &Backup) -> Resu
     let RestorePoints { expired, kept } = points.for_owner(backup.owner);
     if kept.iter().all(|id| id.time_ms <= expired_before_ms(&**host)) {
         for ids in [expired, kept] {
-            probe::check_current(host).await?;
+            probe::check_current_owner(host).await?;
             collector::delete(&**host, ids.iter().map(|id| backup_store.point_name(id)).collect()).await?;
         }
-        probe::check_current(host).await?;
+        probe::check_current_owner(host).await?;
         collector::delete(&**host, backup_store.packs_before(backup.owner, None).await?).await?;
     }
     takeover::expire_predecessors(host, backup, &points).await

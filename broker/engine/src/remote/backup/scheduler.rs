@@ -94,7 +94,7 @@ async fn run_backup_cycle<H: RemoteHost>(host: &Rc<H>, attempt: u32) -> Result<(
 /// Creates the cluster's backup. Writes the ownership claim before the metadata record, so that a missing
 /// claim indicates the wrong bucket.
 async fn create_backup<H: RemoteHost>(host: &Rc<H>) -> Result<(), TieringError> {
-    crate::remote::probe::check_shared(&**host, &[])?;
+    crate::remote::probe::check_shared_bucket(&**host, &[])?;
     let backup = Backup {
         id: host.random_bits().max(1),
         owner: host.random_bits() >> 32,

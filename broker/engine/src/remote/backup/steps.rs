@@ -15,7 +15,7 @@ use storage::remote::codec::Document;
 use super::{clone, cuts, fill, packer, tail};
 use crate::remote::RemoteHost;
 use crate::remote::state::TieringError;
-use crate::share::peers::detached;
+use crate::share::peers::run_detached;
 use crate::transactions::peers;
 
 const VERSION: i16 = 0;
@@ -45,7 +45,7 @@ pub(super) async fn send_step<H: RemoteHost>(
             (Rc::clone(host), |response: BackupStepResponse<'_>| Report::from_bytes(&response.report).ok());
         let pending =
             Box::pin(async move { peers::send_request(&shard, node, &request, VERSION, decode).await.ok()? });
-        detached(&**host, pending).await.unwrap_or_else(|| Report::failed("no response"))
+        run_detached(&**host, pending).await.unwrap_or_else(|| Report::failed("no response"))
     };
     report.error = report.error.map(|error| format!("broker {node}: {error}"));
     report

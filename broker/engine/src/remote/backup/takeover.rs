@@ -28,7 +28,7 @@ pub struct ReclaimPlan {
     /// The tiered topics in `fenced_point` that are unknown to this cluster.
     pub unknown_topics: Vec<String>,
     /// Whether this cluster's points have already been deleted, and possibly some of its chunks too.
-    pub is_late: bool,
+    pub has_lost_points: bool,
 }
 
 /// Stores the description of `owner` in the bucket.
@@ -87,8 +87,9 @@ pub async fn reclaim<H: RemoteHost>(
     };
     let backup_store = host.remote().backup_store(backup.id)?;
     let points = backup_store.points().await?;
-    let is_late = is_takeover && points.for_owner(backup.owner).kept.is_empty() && !points.kept.is_empty();
-    let mut plan = ReclaimPlan { is_takeover, is_late, ..ReclaimPlan::default() };
+    let has_lost_points =
+        is_takeover && points.for_owner(backup.owner).kept.is_empty() && !points.kept.is_empty();
+    let mut plan = ReclaimPlan { is_takeover, has_lost_points, ..ReclaimPlan::default() };
     if let Some(id) = points.kept.last().copied().filter(|id| !is_takeover || id.owner > backup.owner) {
         let other = points::describe(backup_store, id).await?;
         // Ignore errors: the point is only informational, and may need a key that this cluster lacks.
@@ -129,12 +130,12 @@ pub(super) async fn expire_predecessors<H: RemoteHost>(
     }
     if !points.has_predecessor(backup.owner) {
         // Check ownership after the listing, as the collector does for chunks.
-        probe::check_current(host).await?;
+        probe::check_current_owner(host).await?;
         return collector::delete(&**host, backup_store.objects_of_earlier_owners(backup.owner).await?).await;
     }
     let expired_before_ms = validated_now_ms(&**host).saturating_sub(host.remote().settings.quarantine_ms);
     if backup_store.cluster_info(backup.owner).await?.is_some_and(|info| info.since_ms <= expired_before_ms) {
-        probe::check_current(host).await?;
+        probe::check_current_owner(host).await?;
         for ids in [&points.expired, &points.kept] {
             let earlier = ids.iter().filter(|id| id.owner < backup.owner);
             collector::delete(&**host, earlier.map(|id| backup_store.point_name(id)).collect()).await?;

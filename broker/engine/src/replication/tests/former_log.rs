@@ -31,7 +31,7 @@ fn cluster_during_copy() -> (Cluster, Vec<u8>) {
 
 /// Like `cluster_during_copy`, after the leader has deleted the records below `start`.
 fn cluster_during_copy_from(start: Offset) -> (Cluster, Vec<u8>) {
-    let sizes = FrameSizes { partition: 4 << 10, ..FrameSizes::default() };
+    let sizes = FrameSizes { partition_bytes: 4 << 10, ..FrameSizes::default() };
     let mut cluster = Cluster::with_sizes(1, "1", sizes);
     (0..BATCHES).for_each(|key| append(&mut cluster, 0, key));
     cluster.settle();

@@ -86,7 +86,7 @@ fn a_corrupt_batch_stalls_its_partition_but_not_the_link() {
 
 #[test]
 fn a_busy_partition_does_not_starve_a_large_batch() {
-    let sizes = FrameSizes { frame: 4_000, partition: 1_000, ..FrameSizes::default() };
+    let sizes = FrameSizes { frame_bytes: 4_000, partition_bytes: 1_000, ..FrameSizes::default() };
     let mut cluster = with_one_leader(22, sizes);
     for sequence in 0..20 {
         drop(cluster.append(LEADER, 0, &batch(7, sequence, 500)).unwrap());

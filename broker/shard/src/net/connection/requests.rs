@@ -18,7 +18,7 @@ const LARGE_FRAME_BYTES: usize = 32 * 1024;
 const SHORT_RECEIVE_BYTES: usize = 4096;
 
 /// The size of the shortest SASL PLAIN message.
-const LOGIN_BYTES_MIN: usize = 4;
+const SASL_FRAME_BYTES_MIN: usize = 4;
 
 /// The result of one read attempt.
 enum ReadOutcome {
@@ -218,8 +218,8 @@ impl Driver {
                 },
                 // Raw SASL tokens have no request header.
                 false => FrameLengths {
-                    min: LOGIN_BYTES_MIN,
-                    max: limits.login_frame_bytes_max,
+                    min: SASL_FRAME_BYTES_MIN,
+                    max: limits.sasl_frame_bytes_max,
                     setting: "sasl.server.max.receive.size",
                 },
             };
