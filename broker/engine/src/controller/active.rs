@@ -139,7 +139,7 @@ impl<H: ControllerHost> Controller<H> {
         }
     }
 
-    /// Like [`Controller::commit`], for decisions about replicas.
+    /// Like [`Controller::commit`], for decisions that also need the topic defaults.
     pub fn commit_with_view<R, F>(
         &self,
         decide: F,

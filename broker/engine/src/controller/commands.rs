@@ -62,7 +62,7 @@ pub async fn submit<H: ControllerHost, R: Send + 'static>(
     commit_and_apply(shard, |shard| Some(shard.metadata().controller.get()?.commit(decide))).await
 }
 
-/// Like [`submit`], for decisions about replicas.
+/// Like [`submit`], for decisions that also need the topic defaults.
 pub async fn submit_with_view<H: ControllerHost, R: Send + 'static>(
     shard: &Rc<H>,
     decide: impl FnOnce(ClusterView<'_>) -> Result<Decision<R>, CoordError> + Send + 'static,

@@ -391,7 +391,7 @@ pub(super) async fn delete(host: &impl RemoteHost, names: Vec<String>) -> Result
     Ok(())
 }
 
-/// Deletes markers or leases. They hold no data, so the deletion metric does not count them.
+/// Deletes marker or lease objects. They hold no data, so the deletion metric does not count them.
 pub(super) async fn delete_uncounted(host: &impl RemoteHost, names: Vec<String>) -> Result<(), RemoteError> {
     if names.is_empty() { Ok(()) } else { host.remote().bucket()?.delete(&names).await }
 }

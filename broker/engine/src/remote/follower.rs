@@ -132,7 +132,8 @@ pub(super) async fn confirm_damage(
     Ok(probe::check_bucket_identity(host).await?)
 }
 
-/// Returns whether a newer `manifest` still needs `chunk`, which belongs to `entry`.
+/// Returns whether a newer `manifest` still needs `chunk`. `entry` is the chunk itself or the page that lists
+/// it.
 pub(super) fn is_listed(manifest: &Manifest, entry: &Extent, chunk: &Extent) -> bool {
     manifest.extents.contains(entry) && chunk.end > manifest.log_start
 }

@@ -78,9 +78,9 @@ pub struct RemoteSettings {
     pub repack_interval_points: u64,
     /// Whether the controller enables tiering for all topics.
     pub tiers_all_topics: bool,
-    /// The node's quota for uploads.
+    /// The node's rate limit for uploads.
     pub copy_quota: RateLimiter,
-    /// The node's quota for downloads.
+    /// The node's rate limit for downloads.
     pub fetch_quota: RateLimiter,
 }
 

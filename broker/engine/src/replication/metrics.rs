@@ -21,7 +21,7 @@ pub struct ReplicationCounters {
     pub bytes_in: Counter,
     /// ISR proposals that the controller rejected, or whose outcome is unknown.
     pub failed_isr_updates: Counter,
-    /// The time from an `acks=all` append until all in-sync replicas have it.
+    /// The time from an `acks=all` append until all in-sync replicas have it, or the wait fails.
     pub replication_time_us: RefCell<Histogram>,
     isr_shrinks: Counter,
     isr_expands: Counter,
@@ -80,7 +80,7 @@ impl ReplicationCounters {
     }
 }
 
-/// A follower's maximum lag over all partitions.
+/// A follower's maximum lag over the partitions that the shard leads.
 #[derive(Debug, Clone, Copy, Default)]
 struct Lag {
     records: i64,

@@ -88,7 +88,7 @@ pub fn is_served_here(shard: &Shard, spec: &ApiSpec) -> bool {
 
 /// A request that has been routed to its handler.
 pub struct Call {
-    /// The shard that owns the connection.
+    /// The shard that handles the request, and owns its connection if it has one.
     pub shard: Rc<Shard>,
     /// `None` for internal requests, such as those forwarded to the active controller.
     pub connection: Option<Rc<Connection>>,

@@ -32,7 +32,8 @@ pub struct Session {
     /// Whether the client is a node of this cluster or a console operator. Both bypass authorization and
     /// quotas.
     pub is_privileged: bool,
-    /// Whether the client may create delegation tokens: it has authenticated, and not with a token.
+    /// Whether the client may create delegation tokens: it has authenticated by other means than a delegation
+    /// token.
     pub may_create_tokens: bool,
     /// The deadline for reauthentication (KIP-368).
     pub expires_at: Option<MonotonicMs>,

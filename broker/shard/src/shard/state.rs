@@ -93,7 +93,7 @@ pub struct Shard {
     pub znodes: Znodes<Shard>,
     /// Links that carry ZooKeeper sessions to the node that hosts the tree.
     pub znode_relays: Relays,
-    /// Requests between transaction coordinators and partition leaders on different nodes.
+    /// Requests to other nodes for transactions, consumer lag, share groups, tiered storage and schemas.
     pub transaction_rpc: RpcClient,
     /// Operator requests that are forwarded to other nodes.
     pub console_rpc: RpcClient,

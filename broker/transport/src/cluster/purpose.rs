@@ -9,7 +9,8 @@ pub enum Purpose {
     Control,
     /// Batches from a leader's shard to a follower's node, and acknowledgements.
     Replication,
-    /// Requests and responses between transaction coordinators and partition leaders.
+    /// Requests and responses between transaction coordinators and partition leaders. Consumer lag, share
+    /// groups, tiered storage and the schema registry use these links too.
     Transactions,
     /// Console requests that are forwarded to another node, and their responses. Releases that support only
     /// format version 1 do not accept these links.
@@ -17,7 +18,8 @@ pub enum Purpose {
     /// Traffic of the dialer's ZooKeeper clients, forwarded to the node that hosts the tree. Releases that
     /// support only format version 1 do not accept these links.
     Znodes,
-    /// Records that a damaged replica requests from another replica. Requires format version 2.
+    /// Records that a damaged replica requests from another replica, which requires format version 2, and
+    /// replica sizes for rebalancing.
     Repair,
 }
 

@@ -322,7 +322,7 @@ async fn wait_for_bytes(
 }
 
 /// Trims the results to the limits. Each shard may exceed its estimated share of `max_bytes` by one batch,
-/// but only the first batch of the response may exceed a limit (KIP-74).
+/// but only the first partition with data may exceed a limit (KIP-74).
 fn apply_limits(results: &mut [ReadResult], max_bytes: usize, partition_max_bytes: impl Fn(usize) -> usize) {
     let mut remaining = max_bytes;
     let mut is_first = true;
