@@ -25,7 +25,7 @@ pub enum Error {
     },
     /// The data directory cannot be used.
     #[error(
-        "cannot use the data directory {path}: {source}; check that it exists, is writable by this user and is on a file system that supports direct I/O (not tmpfs), or choose another with --data-dir"
+        "cannot use the data directory {path}: {source}; check that it exists and is writable by this user, or choose another with --data-dir"
     )]
     DataDir { path: PathBuf, source: io::Error },
     /// The disk of a data directory has failed, or an additional directory is too full to open.
