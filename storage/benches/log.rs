@@ -40,7 +40,7 @@ fn store() -> (LocalPool, ShardStore<SimDisk>, PartitionLog<SimDisk>) {
         partition: PartitionId(0),
         leader_epoch: LeaderEpoch(0),
         config: log_config,
-        high_watermark: HighWatermarkMode::FollowsDurableEnd,
+        high_watermark_mode: HighWatermarkMode::FollowsDurableEnd,
     };
     let specs = vec![spec.clone()];
     let (store, _) = pool

@@ -22,7 +22,7 @@ pub enum TopicCompression {
 
 /// The configuration of a topic with `remote.storage.enable`. A negative value means no limit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Tiering {
+pub struct TieringConfig {
     /// `local.retention.ms`.
     pub local_retention_ms: i64,
     /// `local.retention.bytes`.
@@ -91,7 +91,7 @@ pub struct LogConfig {
     /// acknowledged data.
     pub uses_reserve: bool,
     /// Set if the topic is tiered.
-    pub tiering: Option<Tiering>,
+    pub tiering: Option<TieringConfig>,
     /// The number of times that tiering has been disabled.
     pub tiering_epoch: u64,
     /// A planted bug, which verifies that tests detect errors. Not a topic config.

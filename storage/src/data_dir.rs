@@ -98,7 +98,7 @@ pub fn open(path: &Path) -> Result<DataDir, DataDirError> {
     if !has_format(path)? {
         write_format(path, FormatVersion::V1).map_err(io_error)?;
     }
-    if let Some((name, text)) = crate::store::recovery::layout::replacement(path).map_err(io_error)? {
+    if let Some((name, text)) = crate::store::recovery::layout::replacement_file(path).map_err(io_error)? {
         tracing::warn!(target: LOGGER, "the file \"{name}\" is missing or invalid; rebuilding it");
         write_file(path, name, &text).map_err(io_error)?;
     }
@@ -176,7 +176,7 @@ pub fn check(path: &Path) -> Result<(), DataDirError> {
     crate::disk::check_writable(&nearest.join(".")).map_err(io_error)?;
     if path.exists() {
         has_format(path)?;
-        crate::store::recovery::layout::replacement(path).map_err(io_error)?;
+        crate::store::recovery::layout::replacement_file(path).map_err(io_error)?;
     }
     Ok(())
 }

@@ -33,9 +33,9 @@ struct History {
     /// The size that last delayed commits, and the backoff that followed.
     failure: Option<(usize, usize)>,
     /// The number of samples with demand that must pass before the window may grow.
-    hold: usize,
+    hold_samples: usize,
     /// Consecutive samples without demand.
-    unused: usize,
+    samples_without_demand: usize,
 }
 
 impl Window {
@@ -50,25 +50,26 @@ impl Window {
             return;
         }
         let Some(baseline) = baseline else {
-            history.hold = 2 * self.shards;
+            history.hold_samples = 2 * self.shards;
             return self.size.store(1, Relaxed);
         };
-        history.unused = if sample.with_demand == 0 { history.unused + 1 } else { 0 };
+        history.samples_without_demand =
+            if sample.commits_with_demand == 0 { history.samples_without_demand + 1 } else { 0 };
         if median > baseline + baseline / 4 {
             let backoff = history.failure.map_or(4, |(_, backoff)| (4 * backoff).min(BACKOFF_MAX));
-            (history.failure, history.hold) = (Some((size, backoff)), backoff * self.shards);
+            (history.failure, history.hold_samples) = (Some((size, backoff)), backoff * self.shards);
             size /= 2;
-        } else if history.unused >= 2 * self.shards {
+        } else if history.samples_without_demand >= 2 * self.shards {
             // An unused size is untested, so the next burst must not get it.
             size = size.div_ceil(2);
-        } else if sample.with_demand > SAMPLE_COMMITS / 2 {
+        } else if sample.commits_with_demand > SAMPLE_COMMITS / 2 {
             if let Some((_, backoff)) = history.failure.as_mut().filter(|(failed, _)| size >= *failed) {
                 *backoff = backoff.div_ceil(2);
             }
-            match history.hold {
+            match history.hold_samples {
                 // The new size has to pass a few samples before the next step.
-                0 => (size, history.hold) = ((2 * size).min(self.size_max), 2 * self.shards),
-                _ => history.hold -= 1,
+                0 => (size, history.hold_samples) = ((2 * size).min(self.size_max), 2 * self.shards),
+                _ => history.hold_samples -= 1,
             }
         }
         self.size.store(size, Relaxed);
@@ -81,7 +82,7 @@ struct Sample {
     size: usize,
     latencies: [Duration; SAMPLE_COMMITS],
     commits: usize,
-    with_demand: usize,
+    commits_with_demand: usize,
 }
 
 /// One shard's measurements for a [`Window`].
@@ -117,7 +118,7 @@ impl Sampler {
         }
         sample.latencies[sample.commits] = latency;
         sample.commits += 1;
-        sample.with_demand += usize::from(has_demand);
+        sample.commits_with_demand += usize::from(has_demand);
         if sample.commits == SAMPLE_COMMITS {
             let median = *sample.latencies.select_nth_unstable(SAMPLE_COMMITS / 2).1;
             if size == 1 {

@@ -188,10 +188,10 @@ pub struct Pressure {
     /// Bytes waiting to be written: the open commit and the sealed ones that are not yet in flight.
     pub waiting_bytes: u64,
     /// The oldest commit that was not released. The flusher frees a file by releasing through
-    /// [`Pressure::oldest_file_last`].
+    /// [`Pressure::oldest_file_last_commit`].
     pub oldest_unreleased: CommitSeq,
     /// The last commit of the oldest used file, if that file is full.
-    pub oldest_file_last: Option<CommitSeq>,
+    pub oldest_file_last_commit: Option<CommitSeq>,
 }
 
 impl Pressure {

@@ -287,7 +287,7 @@ impl<F> Ring<F> {
             capacity_bytes: (config.file_bytes - FILE_HEADER_BYTES as u64) * config.max_files as u64,
             waiting_bytes,
             oldest_unreleased: released.next(),
-            oldest_file_last: (full_files > 0).then(|| self.used[0].last),
+            oldest_file_last_commit: (full_files > 0).then(|| self.used[0].last),
         }
     }
 }

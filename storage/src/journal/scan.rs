@@ -298,7 +298,7 @@ impl<D: Disk> Scan<D> {
             journal_id,
             shard: config.shard,
             generation: generation + 1,
-            generation_first: self.last.next(),
+            generation_first_commit: self.last.next(),
         }
     }
 
@@ -405,7 +405,7 @@ impl<D: Disk> Scan<D> {
             .map(|(identity, _)| *identity)
             .chain(intact_headers().map(|header| header.identity))
         {
-            generations.insert(identity.generation, identity.generation_first);
+            generations.insert(identity.generation, identity.generation_first_commit);
         }
         let is_stale = |header: &CommitHeader| {
             generations.range(header.identity.generation + 1..).any(|(_, first)| *first <= header.seq)

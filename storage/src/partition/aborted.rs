@@ -133,7 +133,7 @@ impl<D: Disk> PartitionLog<D> {
         from: Offset,
         next_offset: Offset,
     ) -> Result<Vec<AbortedTxnEntry>, ReadError> {
-        let has_aborted = {
+        let has_entries = {
             let state = self.inner.state.borrow();
             // A repair omits the records below the local log start, so in a tiered log their aborted
             // transactions must come from the chunk footer.
@@ -142,9 +142,9 @@ impl<D: Disk> PartitionLog<D> {
             } else {
                 state.check_stored(from)?
             }
-            !state.aborted().is_empty() || state.next_with_aborted(from).is_some()
+            !state.aborted().is_empty() || state.next_segment_with_txn_index(from).is_some()
         };
-        if from >= next_offset || !has_aborted {
+        if from >= next_offset || !has_entries {
             return Ok(Vec::new());
         }
         let found =
@@ -169,7 +169,7 @@ impl<D: Disk> LogInner<D> {
             let (segment, end) = {
                 let state = self.state.borrow();
                 state.check_stored(from)?;
-                match state.next_with_aborted(cursor) {
+                match state.next_segment_with_txn_index(cursor) {
                     Some(segment) => segment,
                     None => {
                         collect_overlapping(state.aborted(), cursor, next_offset, &mut found);
@@ -198,8 +198,8 @@ impl<D: Disk> LogInner<D> {
         state.segments.iter().any(|s| (s.base_offset, s.revision) == (segment.base_offset, segment.revision))
     }
 
-    /// Loads the aborted transactions of a closed segment that ends at `end` and has `has_aborted` set: from
-    /// the cache, from the index file, or from the batches if that file is missing or corrupt.
+    /// Loads the aborted transactions of a closed segment that ends at `end` and has `has_txn_index` set:
+    /// from the cache, from the index file, or from the batches if that file is missing or corrupt.
     pub(crate) async fn load_txn_index(
         &self,
         segment: &SegmentMeta,
@@ -209,12 +209,12 @@ impl<D: Disk> LogInner<D> {
         if let Some(entries) = shared.files.aborted(key) {
             return Ok(entries);
         }
-        let swaps = self.state.borrow().swaps;
+        let swap_count = self.state.borrow().swap_count;
         let entries: Rc<[AbortedTxnEntry]> = match self.read_txn_index(segment, end).await? {
             Some(entries) => entries.into(),
             None => self.rebuild_txn_index(segment, end).await?.into(),
         };
-        if self.has_segment(segment) && !self.files_changed_since(swaps) {
+        if self.has_segment(segment) && !self.files_changed_since(swap_count) {
             shared.files.put_aborted(key, entries.clone());
         }
         Ok(entries)
@@ -234,7 +234,7 @@ impl<D: Disk> LogInner<D> {
         let bytes = file.read_at(0, usize::try_from(file.len().await?).unwrap_or(usize::MAX)).await?;
         file.close().await?;
         Ok(decode(&bytes, end)
-            .filter(|_| segment.aborted_crc.is_none_or(|crc| crc == crc32c::crc32c(&bytes))))
+            .filter(|_| segment.txn_index_crc.is_none_or(|crc| crc == crc32c::crc32c(&bytes))))
     }
 
     /// Rebuilds a segment's entries by scanning from the start of the log, which is the only way to find
@@ -245,7 +245,7 @@ impl<D: Disk> LogInner<D> {
         segment: &SegmentMeta,
         end: Offset,
     ) -> Result<Vec<AbortedTxnEntry>, ReadError> {
-        let swaps = self.state.borrow().swaps;
+        let swap_count = self.state.borrow().swap_count;
         let mut closed: Vec<_> = {
             let state = self.state.borrow();
             state.check_not_missing(state.log_start..end)?;
@@ -257,7 +257,7 @@ impl<D: Disk> LogInner<D> {
         closed.truncate(
             closed
                 .iter()
-                .rposition(|other| other.0.has_aborted || is_needed(other))
+                .rposition(|other| other.0.has_txn_index || is_needed(other))
                 .map_or(0, |last| last + 1),
         );
         let (mut producers, mut transactions) = (ProducerStates::default(), Transactions::default());
@@ -280,12 +280,12 @@ impl<D: Disk> LogInner<D> {
                     break;
                 }
             } else if !is_later
-                || !scanned.has_aborted
+                || !scanned.has_txn_index
                 || self.read_txn_index(&scanned, offsets.end).await?.is_some()
             {
                 continue;
             }
-            self.persist_rebuilt_txn_index(&scanned, entries, swaps).await;
+            self.persist_rebuilt_txn_index(&scanned, entries, swap_count).await;
         }
         Ok(found)
     }
@@ -317,12 +317,12 @@ impl<D: Disk> LogInner<D> {
     }
 
     /// Writes a rebuilt index, unless the log's files are being changed, or have changed since its swap count
-    /// was `swaps`.
+    /// was `swap_count`.
     async fn persist_rebuilt_txn_index(
         &self,
         segment: &SegmentMeta,
         entries: &[AbortedTxnEntry],
-        swaps: u64,
+        swap_count: u64,
     ) {
         let path = self.segment_file(segment.base_offset, SUFFIX);
         if !entries.is_empty() {
@@ -330,11 +330,11 @@ impl<D: Disk> LogInner<D> {
         }
         if let Some(_lock) = self.shared.maintenance.try_lock()
             && self.has_segment(segment)
-            && !self.files_changed_since(swaps)
+            && !self.files_changed_since(swap_count)
         {
             match self.write_txn_index(segment.base_offset, entries).await {
                 Ok(()) => self.state.borrow_mut().update_segment(segment.base_offset, |segment| {
-                    (segment.has_aborted, segment.aborted_crc) = (!entries.is_empty(), checksum(entries));
+                    (segment.has_txn_index, segment.txn_index_crc) = (!entries.is_empty(), checksum(entries));
                 }),
                 Err(error) => {
                     tracing::warn!(target: LOGGER, path = %path.display(), %error, "cannot write the aborted transaction index")
@@ -350,7 +350,7 @@ impl<D: Disk> LogInner<D> {
             let state = self.state.borrow();
             state.aborted_below(state.written_end).into()
         };
-        if entries.is_empty() && !active.has_aborted {
+        if entries.is_empty() && !active.has_txn_index {
             return Ok(());
         }
         self.write_txn_index(active.base_offset, &entries).await?;
@@ -371,7 +371,7 @@ impl<D: Disk> LogInner<D> {
             (state.aborted_below(to), state.segments.get(segments.len()).copied())
         };
         let mut entries = match (segments.last(), next) {
-            (Some(last), Some(next)) if last.has_aborted => {
+            (Some(last), Some(next)) if last.has_txn_index => {
                 match self.load_txn_index(last, next.base_offset).await {
                     // The missing records are being truncated, and possibly no replica has them.
                     Err(ReadError::Missing { first, .. }) if first >= to => {

@@ -63,7 +63,7 @@ impl<D: Disk> fmt::Debug for PartitionLog<D> {
 impl<D: Disk> LogInner<D> {
     /// Creates an empty log with this index in the shard's table.
     pub(crate) fn new(shared: &Rc<Shared<D>>, spec: &PartitionSpec, index: LogIndex) -> Self {
-        let mut state = LogState::new(spec.config.clone(), spec.high_watermark);
+        let mut state = LogState::new(spec.config.clone(), spec.high_watermark_mode);
         state.set_has_integrity_checkpoints(shared.format_version.get() >= FormatVersion::V2);
         Self {
             id: spec.id(),

@@ -43,9 +43,9 @@ pub struct SegmentMeta {
     pub is_hard_linked: bool,
     /// Whether the segment has a transaction index file. The file's contents are ignored for the active
     /// segment.
-    pub has_aborted: bool,
+    pub has_txn_index: bool,
     /// The CRC-32C of the transaction index file, if known.
-    pub aborted_crc: Option<u32>,
+    pub txn_index_crc: Option<u32>,
     /// Whether the segment file is damaged. Such a file is never appended to.
     pub is_corrupt: bool,
     /// While a swap is prepared: the size of the file after the swap, or 0 if it is merged into an earlier
@@ -68,8 +68,8 @@ impl SegmentMeta {
             created_ms: 0,
             modified_ms: 0,
             is_hard_linked: false,
-            has_aborted: false,
-            aborted_crc: None,
+            has_txn_index: false,
+            txn_index_crc: None,
             is_corrupt: false,
             size_after_swap: None,
             revision: 0,

@@ -121,7 +121,7 @@ pub(crate) struct LogFields {
     /// Whether segment files are being swapped or truncated. They must not be opened while this is set.
     pub is_swapping: bool,
     /// The number of swaps, truncations and recycled files. Readers use it to detect concurrent changes.
-    pub swaps: u64,
+    pub swap_count: u64,
     /// The number of truncations and repairs.
     pub truncations: u64,
     /// The number of segments that retention has deleted.
@@ -129,14 +129,14 @@ pub(crate) struct LogFields {
     /// The number of deleted segments whose files were recycled.
     pub recycled_files: u64,
     /// If set, the reason why compaction skips this log until a repair or the next restart.
-    pub uncleanable: Option<Rc<str>>,
+    pub uncleanable_reason: Option<Rc<str>>,
     /// The records that may be written but not synced.
     pub unsynced: UnsyncedRecords,
     /// The commit that last touched this log.
     pub last_commit: u64,
     /// Recovery ignores the log's journal entries up to this commit. 0 if the log was never truncated or
     /// recreated.
-    pub journal_from: u64,
+    pub replay_after_commit: u64,
     /// Whether a batch was appended after a gap. If so, recovery may not accept all segment data past the
     /// checkpoint.
     pub has_gaps: bool,
@@ -242,11 +242,11 @@ impl LogFields {
     }
 
     /// The first closed segment with aborted transactions that ends after `offset`, and its end offset.
-    pub(crate) fn next_with_aborted(&self, offset: Offset) -> Option<(SegmentMeta, Offset)> {
+    pub(crate) fn next_segment_with_txn_index(&self, offset: Offset) -> Option<(SegmentMeta, Offset)> {
         let first = self.segments.partition_point(|s| s.base_offset <= offset).saturating_sub(1);
         let pairs = self.segments[first.min(self.segments.len())..].windows(2);
         let ends = pairs.map(|pair| (pair[0], pair[1].base_offset));
-        ends.into_iter().find(|(segment, end)| segment.has_aborted && *end > offset)
+        ends.into_iter().find(|(segment, end)| segment.has_txn_index && *end > offset)
     }
 
     /// The segment that may contain `offset`, and its end offset.
@@ -538,7 +538,7 @@ impl LogState {
     /// Adds an empty active segment at `written_end`.
     pub(crate) fn on_segment_opened(&mut self) {
         let log = &mut self.log;
-        let is_indexed = log.segments.last().is_some_and(|closed| closed.has_aborted);
+        let is_indexed = log.segments.last().is_some_and(|closed| closed.has_txn_index);
         if let Some(transactions) = log.transactions.as_mut().filter(|_| is_indexed) {
             transactions.on_txn_index_written(log.written_end);
         }
@@ -552,7 +552,7 @@ impl LogState {
     /// index.
     pub(crate) fn on_txn_index_written(&mut self, crc: Option<u32>) {
         let active = self.log.segments.last_mut().expect("there is an active segment");
-        (active.has_aborted, active.aborted_crc) = (crc.is_some(), crc);
+        (active.has_txn_index, active.txn_index_crc) = (crc.is_some(), crc);
     }
 
     /// Records that the active segment's file is at least `to` bytes long.
@@ -664,9 +664,9 @@ impl LogState {
     ) -> SegmentMeta {
         let log = &mut self.log;
         assert!(log.is_swapping && old.end < log.segments.len(), "the active segment is not compacted");
-        log.swaps += 1;
+        log.swap_count += 1;
         log.is_swapping = false;
-        let new = SegmentMeta { revision: log.swaps, ..new };
+        let new = SegmentMeta { revision: log.swap_count, ..new };
         log.segments.splice(old, is_kept.then_some(new));
         // Cached batches for these offsets predate the swap.
         log.tail.evict_below(end);
@@ -683,6 +683,6 @@ impl LogState {
 
     /// Excludes the log from compaction.
     pub(crate) fn mark_uncleanable(&mut self, reason: Rc<str>) {
-        self.log.uncleanable = Some(reason);
+        self.log.uncleanable_reason = Some(reason);
     }
 }

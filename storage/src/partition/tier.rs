@@ -316,12 +316,12 @@ impl<D: Disk> PartitionLog<D> {
             return stable_end;
         }
         let mut newer_bytes = state.size_bytes() as i64;
-        let lagging = state.segment_ranges().take_while(|(segment, _)| {
+        let past_copy_lag = state.segment_ranges().take_while(|(segment, _)| {
             newer_bytes -= segment.size as i64;
             let age_ms = now_ms.saturating_sub(segment.newest_ms().unwrap_or(segment.modified_ms));
             (0..=age_ms).contains(&tiering.copy_lag_ms) || (0..=newer_bytes).contains(&tiering.copy_lag_bytes)
         });
-        lagging
+        past_copy_lag
             .last()
             .map_or(Offset::ZERO, |(_, offsets)| offsets.end)
             .max(self.required_upload_end())

@@ -30,7 +30,7 @@ pub(super) struct Cache<K, V> {
     /// Failures that may be retried, with their age in ticks. Readers get the error until a retry succeeds,
     /// so that a persistent failure does not look like a slow bucket.
     retryable: BTreeMap<K, (RemoteError, u32)>,
-    uses: u64,
+    lru_clock: u64,
     pub limit: usize,
     pub used: usize,
     pub pinned: usize,
@@ -42,7 +42,7 @@ impl<K: Ord + Copy, V: Clone> Cache<K, V> {
             slots: BTreeMap::new(),
             unpinned: BTreeMap::new(),
             retryable: BTreeMap::new(),
-            uses: 0,
+            lru_clock: 0,
             limit,
             used: 0,
             pinned: 0,
@@ -86,17 +86,17 @@ impl<K: Ord + Copy, V: Clone> Cache<K, V> {
     /// Marks a downloaded value as read, which makes it evictable and the most recently used.
     pub(crate) fn unpin(&mut self, key: &K) {
         let Some(slot) = self.slots.get_mut(key) else { return };
-        self.uses += 1;
-        match slot.last_use.replace(self.uses) {
+        self.lru_clock += 1;
+        match slot.last_use.replace(self.lru_clock) {
             Some(earlier) => drop(self.unpinned.remove(&earlier)),
             None => self.pinned -= slot.bytes,
         }
-        self.unpinned.insert(self.uses, *key);
+        self.unpinned.insert(self.lru_clock, *key);
     }
 
     fn remove(&mut self, key: &K) {
         self.unpin(key);
-        self.unpinned.remove(&self.uses);
+        self.unpinned.remove(&self.lru_clock);
         self.used -= self.slots.remove(key).expect("the slot exists").bytes;
     }
 

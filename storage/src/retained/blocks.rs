@@ -72,9 +72,10 @@ impl BlockCache {
         now_ms: MonotonicMs,
     ) -> bool {
         self.readers.insert(id, (span.file, now_ms));
-        let reach = self.capacity_bytes / file.initial_bytes;
+        let max_file_distance = self.capacity_bytes / file.initial_bytes;
         let needed = file.spans.div_ceil(PARTITIONS_PER_READER_MAX).max(2);
-        let mut nearby = self.readers.values().filter(|(file, _)| file.abs_diff(span.file) <= reach);
+        let mut nearby =
+            self.readers.values().filter(|(file, _)| file.abs_diff(span.file) <= max_file_distance);
         self.capacity_bytes >= BLOCK_BYTES
             && bytes <= 2 * self.read_bytes_max(span, file)
             && nearby.nth(needed - 1).is_some()

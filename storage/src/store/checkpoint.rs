@@ -9,14 +9,14 @@
 //! record   = kind u8 (1 entries, 2 clean shutdown, 3 in use), count u32, entry*
 //!          | kind u8 (4), commit u64: the records before cover the journal up to this commit; from format version 2 on
 //! entry    = topic id 16 bytes, partition i32, flags u8,
-//!            log start i64, flushed end i64, high watermark i64, [clean end i64], [journal from u64],
+//!            log start i64, flushed end i64, high watermark i64, [clean end i64], [replay after u64],
 //!            segment base i64 (-1 none), segment size u64, first timestamp i64, largest timestamp i64 (i64::MIN not known),
 //!            epochs u32 × {epoch i32, start offset i64},
 //!            producers u32 × producer,
 //!            [transactions], [integrity]
 //! producer = id i64, epoch i16, batches u8 × {last sequence i32, offset delta i32, last offset i64, timestamp i64}
 //! ```
-//! The flags are 1 (deleted: nothing follows), 2 (`clean end` is present), 4 (`journal from` is present), 8
+//! The flags are 1 (deleted: nothing follows), 2 (`clean end` is present), 4 (`replay after` is present), 8
 //! (truncated), 16 ([`transactions`] is present, only in logs that have any) and 32 ([`integrity`] is
 //! present, from format version 2 on).
 //!
@@ -45,15 +45,15 @@ pub(crate) use integrity::Integrity;
 const KIND_ENTRIES: u8 = 1;
 const KIND_CLEAN: u8 = 2;
 const KIND_IN_USE: u8 = 3;
-const KIND_COVERS: u8 = 4;
+const KIND_COVERAGE: u8 = 4;
 const FLAG_DELETED: u8 = 1;
 const FLAG_CLEAN_END: u8 = 2;
-const FLAG_JOURNAL_FROM: u8 = 4;
+const FLAG_REPLAY_AFTER: u8 = 4;
 const FLAG_TRUNCATED: u8 = 8;
 const FLAG_TRANSACTIONS: u8 = 16;
 const FLAG_INTEGRITY: u8 = 32;
 const KNOWN_FLAGS: u8 =
-    FLAG_DELETED | FLAG_CLEAN_END | FLAG_JOURNAL_FROM | FLAG_TRUNCATED | FLAG_TRANSACTIONS | FLAG_INTEGRITY;
+    FLAG_DELETED | FLAG_CLEAN_END | FLAG_REPLAY_AFTER | FLAG_TRUNCATED | FLAG_TRANSACTIONS | FLAG_INTEGRITY;
 const UNKNOWN_TIME: i64 = i64::MIN;
 
 /// The state of one partition that is known to be durable in segments.
@@ -74,7 +74,7 @@ pub(crate) struct PartitionCheckpoint {
     pub aborted: Vec<AbortedTxnEntry>,
     /// Replay skips the log's journal entries up to this commit, so that truncated or deleted records do not
     /// reappear. 0 if none are skipped.
-    pub journal_from: u64,
+    pub replay_after_commit: u64,
     /// Whether the log was truncated to `flushed_end`. Recovery removes any later segment data, because a
     /// crash may have interrupted the truncation.
     pub is_truncated: bool,
@@ -101,7 +101,7 @@ impl PartitionCheckpoint {
             producers,
             undo: Transactions::undo_below(&state.transactions, state.written_end),
             aborted: state.aborted_below(state.written_end),
-            journal_from: state.journal_from,
+            replay_after_commit: state.replay_after_commit,
             is_truncated: false,
             integrity: state
                 .has_integrity_checkpoints
@@ -117,13 +117,13 @@ pub(crate) struct Checkpoints {
     pub is_clean: bool,
     /// Whether the file had records. A store writes some before it accepts any data.
     pub has_records: bool,
-    /// Whether the downgrade guard is present; see [`RecordBuilder::put_guard`].
-    pub has_guard: bool,
+    /// Whether the downgrade guard is present; see [`RecordBuilder::put_downgrade_guard`].
+    pub has_downgrade_guard: bool,
     /// Whether the journal shows that checkpoint records are missing. A log without a checkpoint may then
     /// have had data.
     pub are_lost: bool,
-    /// The last journal commit that the checkpoints cover; see [`covers_record`].
-    pub covered: Option<u64>,
+    /// The last journal commit that the checkpoints cover; see [`coverage_record`].
+    pub covered_commit: Option<u64>,
 }
 
 /// The error for a checkpoint record that is truncated or has an unknown format.
@@ -170,7 +170,7 @@ impl RecordBuilder {
         let is_compacted = checkpoint.clean_end > Offset::ZERO;
         let flag = |is_set: bool, flag: u8| if is_set { flag } else { 0 };
         let flags = flag(is_compacted, FLAG_CLEAN_END)
-            | flag(checkpoint.journal_from > 0, FLAG_JOURNAL_FROM)
+            | flag(checkpoint.replay_after_commit > 0, FLAG_REPLAY_AFTER)
             | flag(checkpoint.is_truncated, FLAG_TRUNCATED)
             | flag(checkpoint.has_transactions(), FLAG_TRANSACTIONS)
             | flag(checkpoint.integrity.is_some(), FLAG_INTEGRITY);
@@ -181,8 +181,8 @@ impl RecordBuilder {
         if is_compacted {
             i64s(&[checkpoint.clean_end.0]);
         }
-        if checkpoint.journal_from > 0 {
-            i64s(&[checkpoint.journal_from as i64]);
+        if checkpoint.replay_after_commit > 0 {
+            i64s(&[checkpoint.replay_after_commit as i64]);
         }
         match &checkpoint.active {
             None => i64s(&[-1, 0, UNKNOWN_TIME, UNKNOWN_TIME]),
@@ -216,7 +216,7 @@ impl RecordBuilder {
 
     /// Adds an entry that release 0.1.0 rejects: the deletion of a partition that cannot exist, with a flag
     /// unknown to that release.
-    pub(crate) fn put_guard(&mut self) {
+    pub(crate) fn put_downgrade_guard(&mut self) {
         self.begin(&TopicIdPartition::new(Uuid::nil(), PartitionId(0)), FLAG_DELETED | FLAG_TRANSACTIONS);
     }
 
@@ -258,8 +258,8 @@ pub(crate) fn in_use_record() -> Vec<u8> {
 
 /// The record stating that the checkpoints cover the journal up to `commit`. If recovery finds the journal
 /// released beyond that commit, later checkpoint records were lost.
-pub(crate) fn covers_record(commit: u64) -> Vec<u8> {
-    [&[KIND_COVERS][..], &commit.to_le_bytes()].concat()
+pub(crate) fn coverage_record(commit: u64) -> Vec<u8> {
+    [&[KIND_COVERAGE][..], &commit.to_le_bytes()].concat()
 }
 
 impl Checkpoints {
@@ -269,7 +269,7 @@ impl Checkpoints {
         match r.try_get_u8()? {
             KIND_CLEAN => self.is_clean = true,
             KIND_IN_USE => self.is_clean = false,
-            KIND_COVERS => self.covered = Some(r.try_get_u64_le()?),
+            KIND_COVERAGE => self.covered_commit = Some(r.try_get_u64_le()?),
             KIND_ENTRIES => {
                 self.is_clean = false;
                 for _ in 0..r.try_get_u32_le()? {
@@ -289,7 +289,7 @@ impl Checkpoints {
             return Err(MalformedRecord);
         }
         if flags & FLAG_DELETED != 0 {
-            self.has_guard |= flags & FLAG_TRANSACTIONS != 0;
+            self.has_downgrade_guard |= flags & FLAG_TRANSACTIONS != 0;
             self.partitions.remove(&id);
             return Ok(());
         }
@@ -297,7 +297,7 @@ impl Checkpoints {
         let (log_start, flushed_end, high_watermark) =
             (Offset(r.try_get_i64_le()?), Offset(r.try_get_i64_le()?), Offset(r.try_get_i64_le()?));
         let clean_end = if flags & FLAG_CLEAN_END != 0 { Offset(r.try_get_i64_le()?) } else { Offset::ZERO };
-        let journal_from = if flags & FLAG_JOURNAL_FROM != 0 { r.try_get_u64_le()? } else { 0 };
+        let replay_after_commit = if flags & FLAG_REPLAY_AFTER != 0 { r.try_get_u64_le()? } else { 0 };
         let segment = SegmentMeta {
             base_offset: Offset(r.try_get_i64_le()?),
             size: r.try_get_u64_le()?,
@@ -328,7 +328,7 @@ impl Checkpoints {
             producers,
             undo: Vec::new(),
             aborted: Vec::new(),
-            journal_from,
+            replay_after_commit,
             is_truncated: flags & FLAG_TRUNCATED != 0,
             integrity: None,
         };
@@ -392,7 +392,7 @@ mod tests {
             producers: vec![ProducerEntry::from_batches(ProducerId(9), 1, VecDeque::from([batch; 2]))],
             undo: Vec::new(),
             aborted: Vec::new(),
-            journal_from: 0,
+            replay_after_commit: 0,
             is_truncated: false,
             integrity: (end % 2 == 1).then(|| {
                 let missing = vec![Offset(3)..Offset(5), Offset(7)..Offset(8)];
@@ -405,7 +405,7 @@ mod tests {
                         is_incomplete: true,
                     },
                     is_active_corrupt: true,
-                    closed: vec![SegmentMeta { has_aborted: true, aborted_crc: Some(7), ..closed }],
+                    closed: vec![SegmentMeta { has_txn_index: true, txn_index_crc: Some(7), ..closed }],
                 }
             }),
         }
@@ -417,7 +417,7 @@ mod tests {
         first.put(&id(1), &checkpoint(10));
         first.put(&id(2), &PartitionCheckpoint { active: None, clean_end: Offset(0), ..checkpoint(5) });
         let mut second = RecordBuilder::new();
-        let truncated = PartitionCheckpoint { journal_from: 77, is_truncated: true, ..checkpoint(20) };
+        let truncated = PartitionCheckpoint { replay_after_commit: 77, is_truncated: true, ..checkpoint(20) };
         second.put(&id(1), &truncated);
         second.put_deleted(&id(2));
         let mut checkpoints = Checkpoints::default();

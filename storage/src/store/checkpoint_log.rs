@@ -8,7 +8,7 @@ use crate::{
     record_log::{self, RecordLog},
     store::{
         checkpoint::{
-            Checkpoints, PartitionCheckpoint, RecordBuilder, clean_record, covers_record, in_use_record,
+            Checkpoints, PartitionCheckpoint, RecordBuilder, clean_record, coverage_record, in_use_record,
         },
         shared::Shared,
     },
@@ -33,10 +33,10 @@ pub(crate) struct CheckpointLog<D: Disk> {
     log: futures::lock::Mutex<RecordLog<D>>,
     /// The size of the log after it was opened or last rewritten.
     live_bytes: Cell<u64>,
-    /// See [`RecordBuilder::put_guard`].
-    has_guard: Cell<bool>,
-    /// See [`covers_record`].
-    covered: Cell<u64>,
+    /// See [`RecordBuilder::put_downgrade_guard`].
+    has_downgrade_guard: Cell<bool>,
+    /// See [`coverage_record`].
+    covered_commit: Cell<u64>,
 }
 
 impl<D: Disk> CheckpointLog<D> {
@@ -62,16 +62,16 @@ impl<D: Disk> CheckpointLog<D> {
             Self {
                 log: futures::lock::Mutex::new(log),
                 live_bytes,
-                has_guard: Cell::new(checkpoints.has_guard),
-                covered: Cell::new(0),
+                has_downgrade_guard: Cell::new(checkpoints.has_downgrade_guard),
+                covered_commit: Cell::new(0),
             },
             checkpoints,
         ))
     }
 
     /// Sets the commit up to which the checkpoints cover the journal. The next rewrite persists it.
-    pub(crate) fn set_covered(&self, commit: u64) {
-        self.covered.set(commit);
+    pub(crate) fn set_covered_commit(&self, commit: u64) {
+        self.covered_commit.set(commit);
     }
 
     /// Durably appends a record, with the commit up to which it `covers` the journal, and rewrites the log if
@@ -89,11 +89,12 @@ impl<D: Disk> CheckpointLog<D> {
         }
         let mut log = self.log.lock().await;
         shared.check_healthy()?;
-        let records: Vec<_> = [record.finish()].into_iter().chain(covers.map(covers_record)).collect();
+        let records: Vec<_> = [record.finish()].into_iter().chain(covers.map(coverage_record)).collect();
         log.append(&records).await?;
-        self.covered.set(covers.unwrap_or(self.covered.get()));
+        self.covered_commit.set(covers.unwrap_or(self.covered_commit.get()));
         if log.size_bytes() > REWRITE_BYTES_MIN.max(self.live_bytes.get() * 4) {
-            let records = snapshot(shared, self.has_guard.get(), self.covered.get(), in_use_record());
+            let records =
+                snapshot(shared, self.has_downgrade_guard.get(), self.covered_commit.get(), in_use_record());
             log.rewrite(&records).await?;
             self.live_bytes.set(log.size_bytes());
         }
@@ -107,13 +108,13 @@ impl<D: Disk> CheckpointLog<D> {
     }
 
     /// Durably appends the guard against release 0.1.0, unless it is already present.
-    pub(crate) async fn write_guard(&self) -> Result<(), StorageError> {
+    pub(crate) async fn write_downgrade_guard(&self) -> Result<(), StorageError> {
         let mut log = self.log.lock().await;
-        if !self.has_guard.get() {
+        if !self.has_downgrade_guard.get() {
             let mut record = RecordBuilder::new();
-            record.put_guard();
+            record.put_downgrade_guard();
             log.append(&[record.finish()]).await?;
-            self.has_guard.set(true);
+            self.has_downgrade_guard.set(true);
         }
         Ok(())
     }
@@ -131,7 +132,8 @@ impl<D: Disk> CheckpointLog<D> {
         let mut log = self.log.lock().await;
         shared.check_healthy()?;
         let last = if is_clean { clean_record() } else { in_use_record() };
-        log.rewrite(&snapshot(shared, self.has_guard.get(), self.covered.get(), last)).await?;
+        log.rewrite(&snapshot(shared, self.has_downgrade_guard.get(), self.covered_commit.get(), last))
+            .await?;
         self.live_bytes.set(log.size_bytes());
         Ok(())
     }
@@ -155,13 +157,18 @@ fn decode(path: &Path, records: &[Bytes]) -> Result<Checkpoints, StorageError> {
 }
 
 /// Returns the checkpoint records of all partitions, followed by `last`.
-fn snapshot<D: Disk>(shared: &Shared<D>, has_guard: bool, covered: u64, last: Vec<u8>) -> Vec<Vec<u8>> {
-    let covers = |commit| (shared.format_version.get() >= FormatVersion::V2).then(|| covers_record(commit));
+fn snapshot<D: Disk>(
+    shared: &Shared<D>,
+    has_downgrade_guard: bool,
+    covered_commit: u64,
+    last: Vec<u8>,
+) -> Vec<Vec<u8>> {
+    let covers = |commit| (shared.format_version.get() >= FormatVersion::V2).then(|| coverage_record(commit));
     // A leading coverage record lets recovery detect the loss of the later records.
     let mut records = Vec::from_iter(covers(0));
     let mut record = RecordBuilder::new();
-    if has_guard {
-        record.put_guard();
+    if has_downgrade_guard {
+        record.put_downgrade_guard();
     }
     for log in shared.logs.borrow().iter().flatten() {
         let state = log.state.borrow();
@@ -182,8 +189,9 @@ fn snapshot<D: Disk>(shared: &Shared<D>, has_guard: bool, covered: u64, last: Ve
     if !record.is_empty() {
         records.push(record.finish());
     }
-    // Format version 1 releases the journal without a coverage record, so `covered` may lag after an upgrade.
-    records.extend(covers(covered.max(shared.released.get())));
+    // Format version 1 releases the journal without a coverage record, so `covered_commit` may lag after an
+    // upgrade.
+    records.extend(covers(covered_commit.max(shared.released.get())));
     records.push(last);
     records
 }

@@ -190,7 +190,7 @@ pub struct PartitionSpec {
     /// The current leader epoch. The batches in the log may have older ones.
     pub leader_epoch: LeaderEpoch,
     pub config: Rc<LogConfig>,
-    pub high_watermark: HighWatermarkMode,
+    pub high_watermark_mode: HighWatermarkMode,
 }
 
 impl PartitionSpec {

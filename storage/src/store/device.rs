@@ -38,7 +38,7 @@ pub struct Device {
     /// Counts the waiting background operations: each holds a clone while it waits.
     pub(super) waiters: Arc<()>,
     /// The commits that each shard may have in flight.
-    commits: Arc<Window>,
+    commit_window: Arc<Window>,
     /// An operation takes one permit per byte, divided by the size of `window` and capped at
     /// `WINDOW_BYTES_MIN`.
     pub(super) reads: Semaphore,
@@ -60,7 +60,7 @@ impl Device {
             unflushed_bytes: AtomicU64::new(0),
             reservations: Arc::default(),
             window: Window::new(limit_bytes.map_or(WINDOW_BYTES_MAX / WINDOW_BYTES_MIN, |_| 1), shards),
-            commits: Window::new(COMMITS_IN_FLIGHT_MAX, shards),
+            commit_window: Window::new(COMMITS_IN_FLIGHT_MAX, shards),
             waiters: Arc::default(),
             reads: Semaphore::new(bytes),
             writes: Semaphore::new(bytes),
@@ -70,7 +70,7 @@ impl Device {
 
     /// The pipelining mode for the journals on this disk, if they use direct I/O.
     pub fn pipelining(&self) -> Pipelining {
-        Pipelining::Adaptive(Arc::clone(&self.commits))
+        Pipelining::Adaptive(Arc::clone(&self.commit_window))
     }
 
     /// Replaces one shard's part of the unflushed bytes, and returns the new sum.

@@ -46,7 +46,7 @@ impl<D: Disk> ShardStore<D> {
     /// The checkpoints cannot be written.
     pub async fn write_downgrade_guard(&self) -> Result<(), StorageError> {
         match self.format_version() {
-            FormatVersion::V1 => self.checkpoints.write_guard().await,
+            FormatVersion::V1 => self.checkpoints.write_downgrade_guard().await,
             _ => Ok(()),
         }
     }

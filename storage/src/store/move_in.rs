@@ -128,9 +128,10 @@ impl<D: Disk> ShardStore<D> {
         let index = shared.reserve_log_index();
         let log = Rc::new(LogInner::new(shared, spec, index));
         // Journal entries from an earlier replica of the partition in this directory must not be replayed.
-        let journal_from = shared.durable.get();
+        let replay_after_commit = shared.durable.get();
         let checkpoint = read_handover(&shared.disk, &staged, &id).await?;
-        let checkpoint = checkpoint.map(|checkpoint| PartitionCheckpoint { journal_from, ..checkpoint });
+        let checkpoint =
+            checkpoint.map(|checkpoint| PartitionCheckpoint { replay_after_commit, ..checkpoint });
         shared.claim_directory_name(&log.directory(), id).await?;
         remove_directory(&shared.disk, &log.directory(), id.topic_id).await?;
         shared.retained.discard(id, SegmentPosition::MIN..SegmentPosition::MAX);
@@ -157,8 +158,8 @@ impl<D: Disk> ShardStore<D> {
             }
         }
         log.findings.take();
-        log.state.borrow_mut().skip_journal_through(journal_from);
-        log.state.borrow_mut().finish_recovery(journal_from);
+        log.state.borrow_mut().skip_journal_through(replay_after_commit);
+        log.state.borrow_mut().finish_recovery(replay_after_commit);
         shared.publish_log(&log);
         if checkpoint.is_none() && log.state.borrow().is_online() {
             log.mark_incomplete("the checkpoint of the moved log is corrupt");

@@ -39,7 +39,7 @@ use crate::types::{LeaderEpoch, Offset, TopicIdPartition};
 const LOGGER: &str = "storage::store::shard_store";
 
 /// The maximum size of the block cache for retained files.
-const RETAINED_BLOCK_BYTES_MAX: usize = 512 << 20;
+const BLOCK_CACHE_BYTES_MAX: usize = 512 << 20;
 
 /// The data of one shard: its journal and the logs of its partitions. Belongs to one executor. Dropping it
 /// without [`shutdown`](ShardStore::shutdown) is like a crash: nothing acknowledged is lost, the next start
@@ -118,9 +118,9 @@ impl<D: Disk> ShardStore<D> {
         let mut has_lost_checkpoints = !is_migrating && are_checkpoints_lost(&checkpoints, &scan, was_opened);
         let shard = config.shard;
         let gates = Rc::new(DiskGates::new(config.device.clone()));
-        let block_bytes = (config.cache_bytes / 2).min(RETAINED_BLOCK_BYTES_MAX);
+        let block_cache_bytes = (config.cache_bytes / 2).min(BLOCK_CACHE_BYTES_MAX);
         let load_retained = async |dir: &Path| {
-            RetainedFiles::load(disk.clone(), dir, Rc::clone(&gates), block_bytes, now_ms).await
+            RetainedFiles::load(disk.clone(), dir, Rc::clone(&gates), block_cache_bytes, now_ms).await
         };
         let retained = load_retained(&dir).await?;
         let shared = Shared::new(disk.clone(), config, journal, retained, now_ms);
@@ -155,8 +155,8 @@ impl<D: Disk> ShardStore<D> {
                     continue;
                 };
                 has_lost_journal |= is_journal_lost(&disk, &old_dir, &found).await?;
-                if found.has_guard {
-                    checkpoint_log.write_guard().await?;
+                if found.has_downgrade_guard {
+                    checkpoint_log.write_downgrade_guard().await?;
                 }
                 let old_scan = Scan::open(disk.clone(), &old_dir.join("journal")).await?;
                 has_lost_checkpoints |= are_checkpoints_lost(&found, &old_scan, was_opened);
@@ -192,7 +192,7 @@ impl<D: Disk> ShardStore<D> {
             shared.quarantine_unusable_files(&retained, &lost).await?;
         }
 
-        checkpoint_log.set_covered(flushed.0);
+        checkpoint_log.set_covered_commit(flushed.0);
         checkpoint_log.rewrite(&shared, false).await?;
         shared.retained.remove_orphaned_indexes().await?;
         // A failed start may have left the marker although no lost journal was detected now, if the
@@ -646,7 +646,7 @@ impl<D: Disk> ShardStore<D> {
             stats.damaged_partitions += usize::from(state.is_damaged());
             stats.producers += state.producers.len();
             stats.log_bytes += state.size_bytes();
-            stats.uncleanable_partitions += usize::from(state.uncleanable.is_some());
+            stats.uncleanable_partitions += usize::from(state.uncleanable_reason.is_some());
             if let Some(ratio) = state.dirty_ratio(shared.validated_ms.get().0) {
                 stats.max_dirty_ratio = stats.max_dirty_ratio.max(ratio);
             }

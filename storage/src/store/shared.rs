@@ -436,9 +436,9 @@ impl<D: Disk> Shared<D> {
         let read_ahead = self.read_ahead.borrow().stats().bytes;
         // Other segment reads and writes, and evicted buffers of which an unsent response still holds a
         // slice.
-        let others = self.disk.used_buffer_bytes().saturating_sub(cached + waiting + read_ahead);
-        let others = others.min(self.config.cache_bytes / 2);
-        let charged = waiting + (state + others).min(self.config.cache_bytes / 4 * 3);
+        let other_buffer_bytes = self.disk.used_buffer_bytes().saturating_sub(cached + waiting + read_ahead);
+        let other_buffer_bytes = other_buffer_bytes.min(self.config.cache_bytes / 2);
+        let charged = waiting + (state + other_buffer_bytes).min(self.config.cache_bytes / 4 * 3);
         let limit = self.config.cache_bytes.saturating_sub(charged).min(self.cache_demand.borrow().bytes());
         let evicted = self.cache.borrow_mut().evict(limit);
         for e in evicted {

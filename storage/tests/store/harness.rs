@@ -65,7 +65,7 @@ pub(crate) fn spec(partition: i32, config: &Rc<LogConfig>) -> PartitionSpec {
         partition: PartitionId(partition),
         leader_epoch: LeaderEpoch(0),
         config: config.clone(),
-        high_watermark: HighWatermarkMode::FollowsDurableEnd,
+        high_watermark_mode: HighWatermarkMode::FollowsDurableEnd,
     }
 }
 

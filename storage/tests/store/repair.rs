@@ -514,7 +514,7 @@ fn a_stale_compacted_log_is_aligned_with_a_shorter_leader_and_keeps_its_own_end(
     peer.content.truncate(all.len() / BATCHES as usize * 30);
     let config = storage::LogConfig { cleanup_compact: true, ..small_log_config() };
     let spec = PartitionSpec {
-        high_watermark: storage::store::HighWatermarkMode::Replicated,
+        high_watermark_mode: storage::store::HighWatermarkMode::Replicated,
         ..spec(0, &Rc::new(config))
     };
     let mut run = Run::open(&disk, small_store_config(0, 1), vec![spec.clone()]).unwrap();
@@ -543,8 +543,8 @@ fn a_stale_compacted_log_is_aligned_with_a_shorter_leader_and_keeps_its_own_end(
 
 #[test]
 fn a_deleted_key_restored_by_a_less_compacted_leader_is_removed_with_its_tombstone() {
-    let high_watermark = storage::store::HighWatermarkMode::Replicated;
-    let spec = PartitionSpec { high_watermark, ..spec(0, &Rc::new(compacted())) };
+    let high_watermark_mode = storage::store::HighWatermarkMode::Replicated;
+    let spec = PartitionSpec { high_watermark_mode, ..spec(0, &Rc::new(compacted())) };
     let mut run = Run::open(&SimDisk::new(1), small_store_config(0, 1), vec![spec.clone()]).unwrap();
     let log = run.log(&spec);
     let put = |run: &mut Run, key: u64, value: Option<&[u8]>| {
@@ -570,7 +570,7 @@ fn a_deleted_key_restored_by_a_less_compacted_leader_is_removed_with_its_tombsto
 #[test]
 fn a_log_that_starts_over_twice_keeps_the_segments_of_both_times() {
     let (disk, _) = stopped_store();
-    let spec = PartitionSpec { high_watermark: HighWatermarkMode::Replicated, ..assigned().remove(0) };
+    let spec = PartitionSpec { high_watermark_mode: HighWatermarkMode::Replicated, ..assigned().remove(0) };
     let first = segments(&disk).remove(0);
     let versions = [98, 99].map(|value| {
         let content = disk.content(&first);
@@ -592,7 +592,7 @@ fn an_interrupted_swap_does_not_outlast_a_log_that_starts_over() {
     let end = old[1].file_stem().unwrap().to_str().unwrap();
     write(&disk, &old[0].with_extension(format!("{end}.swap")), &disk.content(&old[0]).unwrap());
     remove(&disk, &disk.files().into_iter().find(|path| path.ends_with("checkpoints")).unwrap());
-    let spec = PartitionSpec { high_watermark: HighWatermarkMode::Replicated, ..assigned().remove(0) };
+    let spec = PartitionSpec { high_watermark_mode: HighWatermarkMode::Replicated, ..assigned().remove(0) };
     let start = || Run::open(&disk, small_store_config(0, 1), vec![spec.clone()]).unwrap();
 
     let mut run = start();
@@ -632,7 +632,7 @@ fn each_accepted_loss_keeps_its_own_file() {
 
 #[test]
 fn a_replica_whose_checkpoints_have_lost_a_truncation_starts_over() {
-    let spec = PartitionSpec { high_watermark: HighWatermarkMode::Replicated, ..assigned().remove(0) };
+    let spec = PartitionSpec { high_watermark_mode: HighWatermarkMode::Replicated, ..assigned().remove(0) };
     let open = |disk: &SimDisk| {
         let run = Run::open(disk, small_store_config(0, 1), vec![spec.clone()]).unwrap();
         let log = run.log(&spec);

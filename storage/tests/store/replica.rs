@@ -14,7 +14,7 @@ use storage::{
 
 fn replicated(partition: i32) -> PartitionSpec {
     PartitionSpec {
-        high_watermark: HighWatermarkMode::Replicated,
+        high_watermark_mode: HighWatermarkMode::Replicated,
         ..spec(partition, &Rc::new(small_log_config()))
     }
 }

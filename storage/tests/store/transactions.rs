@@ -60,7 +60,7 @@ fn end_txn(
 }
 
 fn replicated(config: LogConfig) -> PartitionSpec {
-    PartitionSpec { high_watermark: HighWatermarkMode::Replicated, ..spec(0, &Rc::new(config)) }
+    PartitionSpec { high_watermark_mode: HighWatermarkMode::Replicated, ..spec(0, &Rc::new(config)) }
 }
 
 fn small_segments() -> LogConfig {

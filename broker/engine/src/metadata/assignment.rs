@@ -187,7 +187,7 @@ impl<'a> TopicSpec<'a> {
             partition,
             leader_epoch: image.leader_epoch,
             config: Rc::clone(&config),
-            high_watermark: high_watermark_mode(image),
+            high_watermark_mode: high_watermark_mode(image),
         };
         indexed.filter(is_owned).map(spec).collect()
     }

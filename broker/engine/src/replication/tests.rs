@@ -577,7 +577,7 @@ fn specs(topic_id: Uuid) -> Vec<PartitionSpec> {
         partition: PartitionId(partition),
         leader_epoch: LeaderEpoch(0),
         config: log_config(),
-        high_watermark: HighWatermarkMode::Replicated,
+        high_watermark_mode: HighWatermarkMode::Replicated,
     };
     (0..PARTITIONS).map(spec).collect()
 }

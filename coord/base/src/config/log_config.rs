@@ -120,7 +120,7 @@ struct EffectiveValues<'a> {
 }
 
 impl EffectiveValues<'_> {
-    fn tiering(&self) -> storage::config::Tiering {
+    fn tiering(&self) -> storage::config::TieringConfig {
         let is_copy_disabled = self.text("remote.log.copy.disable") == "true";
         let [(local_retention_ms, copy_lag_ms), (local_retention_bytes, copy_lag_bytes)] = ["ms", "bytes"]
             .map(|unit| {
@@ -131,7 +131,7 @@ impl EffectiveValues<'_> {
                 let local = if is_tighter { local } else { total };
                 (local, if lag < 0 { local } else { lag })
             });
-        storage::config::Tiering {
+        storage::config::TieringConfig {
             local_retention_ms,
             local_retention_bytes,
             copy_lag_ms,

@@ -100,7 +100,7 @@ fn a_full_ring_rejects_appends_until_a_file_is_released() {
         }
         let pressure = journal.pressure();
         assert_eq!((pressure.utilization(), pressure.oldest_unreleased), (1.0, CommitSeq(1)));
-        let oldest = pressure.oldest_file_last.expect("a full file");
+        let oldest = pressure.oldest_file_last_commit.expect("a full file");
         release(&journal, &shared, oldest);
         while journal.pressure().used_files == 4 || append_one().is_err() {
             yield_now().await;

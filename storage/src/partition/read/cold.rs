@@ -131,7 +131,7 @@ struct SegmentRead<'a, D: Disk> {
     segment: &'a SegmentMeta,
     is_active: bool,
     /// The log's swap count when the read was planned.
-    swaps: u64,
+    swap_count: u64,
     key: SegmentKey,
     file: SegmentReader<D>,
     /// The size of a read without read-ahead.
@@ -140,14 +140,14 @@ struct SegmentRead<'a, D: Disk> {
 }
 
 impl<D: Disk> LogInner<D> {
-    /// Reads from a segment file. `swaps` is the log's swap count when the caller looked up the segment.
+    /// Reads from a segment file. `swap_count` is the log's swap count when the caller looked up the segment.
     /// Returns `None` if the segment has nothing at or after the requested offset.
     pub(super) async fn read_cold(
         &self,
         segment: &SegmentMeta,
         end: Offset,
         is_active: bool,
-        swaps: u64,
+        swap_count: u64,
         params: ReadParams,
     ) -> Result<Option<ReadOutcome>, ReadError> {
         let shared = &self.shared;
@@ -155,7 +155,7 @@ impl<D: Disk> LogInner<D> {
         if segment.size == 0 {
             return Ok(None);
         }
-        let read = SegmentRead::open(self, segment, is_active, swaps, params.max_bytes).await?;
+        let read = SegmentRead::open(self, segment, is_active, swap_count, params.max_bytes).await?;
         let previous_reader = shared.read_ahead.borrow_mut().take_reader(self.index, params.from);
         let mut window = previous_reader.as_ref().map_or(0, |reader| reader.window);
         let known_position = previous_reader.as_ref().and_then(|reader| match reader.segment == read.key {
@@ -240,14 +240,14 @@ impl<D: Disk> PartitionLog<D> {
         }
         let probe = async {
             log.wait_for_swap().await;
-            let (segment, is_active, swaps) = {
+            let (segment, is_active, swap_count) = {
                 let state = log.state.borrow();
                 state.check_read(from).ok()?;
                 let (segment, _) = state.segment_for(from).filter(|(segment, _)| segment.size > 0)?;
                 let is_active = state.is_active(segment.base_offset);
-                (segment, is_active, state.swaps)
+                (segment, is_active, state.swap_count)
             };
-            let read = SegmentRead::open(log, &segment, is_active, swaps, max_bytes).await.ok()?;
+            let read = SegmentRead::open(log, &segment, is_active, swap_count, max_bytes).await.ok()?;
             let bytes = read.oversized_batch_bytes(None, from, max_bytes).await.ok()??;
             // Clamp the size, because the header has not been verified.
             Some(bytes.min(segment.size as usize))
@@ -261,7 +261,7 @@ impl<'a, D: Disk> SegmentRead<'a, D> {
         log: &'a LogInner<D>,
         segment: &'a SegmentMeta,
         is_active: bool,
-        swaps: u64,
+        swap_count: u64,
         max_bytes: usize,
     ) -> Result<Self, ReadError> {
         let file = log.open_segment(segment).await?;
@@ -270,7 +270,7 @@ impl<'a, D: Disk> SegmentRead<'a, D> {
             log,
             segment,
             is_active,
-            swaps,
+            swap_count,
             key: log.segment_key(segment),
             file,
             read_bytes: max_bytes.clamp(RANDOM_READ_BYTES_MIN, RANDOM_READ_BYTES_MAX),
@@ -281,7 +281,7 @@ impl<'a, D: Disk> SegmentRead<'a, D> {
     /// Whether the log's files were swapped or truncated since the read was planned. An outdated read runs to
     /// completion, but must not add to the read-ahead cache, which the change has invalidated.
     fn is_outdated(&self) -> bool {
-        self.log.files_changed_since(self.swaps)
+        self.log.files_changed_since(self.swap_count)
     }
 
     /// Returns the size of the batch that contains `from`, if that batch is large and exceeds `max_bytes`.
@@ -448,10 +448,10 @@ impl<'a, D: Disk> SegmentRead<'a, D> {
 
     /// Returns a future that reads `start..end` of the segment when polled.
     fn read_range(&self, start: u64, end: u64) -> LocalBoxFuture<'static, DiskResult<Bytes>> {
-        let (file, gate, len) = (self.file.clone(), self.log.shared.gates.clone(), (end - start) as usize);
+        let (file, gates, len) = (self.file.clone(), self.log.shared.gates.clone(), (end - start) as usize);
         add(&self.log.shared.counters.cold_read_bytes, len as u64);
         async move {
-            let _permit = gate.read(len).await;
+            let _permit = gates.read(len).await;
             file.read_at(start, len).await
         }
         .boxed_local()

@@ -213,22 +213,22 @@ impl<D: Disk> PartitionLog<D> {
                 }
                 ReadStep::Cold { segment, end, is_active } => (segment, end, is_active),
             };
-            let (swaps, upper) = {
+            let (swap_count, upper) = {
                 let state = self.inner.state.borrow();
                 state.check_not_missing(params.from..params.from.next())?;
                 let next_missing = state.damage.missing_within(params.from..params.upper).next();
-                (state.swaps, next_missing.map_or(params.upper, |missing| missing.start))
+                (state.swap_count, next_missing.map_or(params.upper, |missing| missing.start))
             };
             // Boxed, because this future takes kilobytes that every read from memory would otherwise move.
             let read = Box::pin(self.inner.read_cold(
                 &segment,
                 end,
                 is_active,
-                swaps,
+                swap_count,
                 ReadParams { upper, ..params },
             ))
             .await;
-            if self.inner.files_changed_since(swaps) {
+            if self.inner.files_changed_since(swap_count) {
                 continue;
             }
             let remaining = params.from.max(segment.base_offset)..end;
@@ -368,11 +368,11 @@ impl<D: Disk> LogInner<D> {
         self.shared.swap_completed.wait_until(|| !self.state.borrow().is_swapping).await;
     }
 
-    /// Whether a swap, truncation or recycling has begun since the swap count was `swaps`. Data read in
+    /// Whether a swap, truncation or recycling has begun since the swap count was `swap_count`. Data read in
     /// between may come from inconsistent or deleted files, and must not be cached.
-    pub(crate) fn files_changed_since(&self, swaps: u64) -> bool {
+    pub(crate) fn files_changed_since(&self, swap_count: u64) -> bool {
         let state = self.state.borrow();
-        state.is_swapping || state.swaps != swaps
+        state.is_swapping || state.swap_count != swap_count
     }
 
     /// Runs `lookup` on segment files. Retries if they are swapped or recycled concurrently, or if it fails
@@ -384,12 +384,12 @@ impl<D: Disk> LogInner<D> {
         loop {
             self.wait_for_swap().await;
             let first_segment = || self.state.borrow().segments.first().map(|segment| segment.base_offset);
-            let (swaps, first) = (self.state.borrow().swaps, first_segment());
+            let (swap_count, first) = (self.state.borrow().swap_count, first_segment());
             let result = lookup().await;
             if result.is_err() {
                 self.state.borrow().check_available()?;
             }
-            if !self.files_changed_since(swaps) && (result.is_ok() || first == first_segment()) {
+            if !self.files_changed_since(swap_count) && (result.is_ok() || first == first_segment()) {
                 return result.inspect_err(|error| self.on_read_error(error));
             }
         }

@@ -74,7 +74,7 @@ impl<D: Disk> LogInner<D> {
         is_active: bool,
         lookup: impl Fn(&SegmentIndex) -> R,
     ) -> Result<R, ReadError> {
-        let swaps = self.state.borrow().swaps;
+        let swap_count = self.state.borrow().swap_count;
         if is_active {
             let until = {
                 let state = self.state.borrow();
@@ -85,7 +85,7 @@ impl<D: Disk> LogInner<D> {
             };
             if let Some(until) = until {
                 let front = self.load_index(segment, until).await?;
-                let is_outdated = self.files_changed_since(swaps);
+                let is_outdated = self.files_changed_since(swap_count);
                 let mut state = self.state.borrow_mut();
                 let is_still_active = !is_outdated && state.is_active(segment.base_offset);
                 if is_still_active && state.active_index.indexed_from() == until {
@@ -105,7 +105,8 @@ impl<D: Disk> LogInner<D> {
             return Ok(lookup(&index));
         }
         let index = Rc::new(self.load_index(segment, segment.size).await?);
-        if closed.is_some() && self.closed_segment(segment).is_some() && !self.files_changed_since(swaps) {
+        if closed.is_some() && self.closed_segment(segment).is_some() && !self.files_changed_since(swap_count)
+        {
             self.shared.files.put_index(key, index.clone());
         }
         Ok(lookup(&index))

@@ -43,13 +43,13 @@ impl<D: Disk> LogInner<D> {
                 .all(|listed| listed.size_after_swap.is_none_or(|after| size(listed) == after));
             for listed in &integrity.closed {
                 let file = find(&found, listed.base_offset);
-                let (is_corrupt, has_aborted) = (listed.is_corrupt, listed.has_aborted);
+                let (is_corrupt, has_txn_index) = (listed.is_corrupt, listed.has_txn_index);
                 // The first segment is kept even if it is empty, because its name records the log's start.
                 if listed.size_after_swap.is_some() && is_swapped && (file.is_some() || !segments.is_empty())
                 {
                     segments.extend(file.map(|file| SegmentMeta {
                         is_corrupt,
-                        has_aborted: has_aborted || file.has_aborted,
+                        has_txn_index: has_txn_index || file.has_txn_index,
                         ..file
                     }));
                     continue;
@@ -62,8 +62,8 @@ impl<D: Disk> LogInner<D> {
                     size: listed.size.max(file.size),
                     max_timestamp: listed.max_timestamp.filter(|_| !is_corrupt),
                     is_corrupt,
-                    has_aborted,
-                    aborted_crc: listed.aborted_crc,
+                    has_txn_index,
+                    txn_index_crc: listed.txn_index_crc,
                     ..file
                 });
             }
@@ -95,11 +95,11 @@ impl<D: Disk> LogInner<D> {
         indexed: &BTreeSet<Offset>,
     ) -> Result<(), StorageError> {
         for segment in closed.iter_mut().filter(|segment| {
-            segment.size > 0 && !segment.has_aborted && !indexed.contains(&segment.base_offset)
+            segment.size > 0 && !segment.has_txn_index && !indexed.contains(&segment.base_offset)
         }) {
             let path = self.segment_file(segment.base_offset, aborted::SUFFIX);
             self.shared.disk.open(&path, OpenMode::CREATE).await?.close().await?;
-            segment.has_aborted = true;
+            segment.has_txn_index = true;
         }
         Ok(())
     }

@@ -195,10 +195,10 @@ impl<D: Disk> LogInner<D> {
         let forbids_gaps = is_trusted && (!is_stale || self.state.borrow().can_reset());
         // Scan the segments created after the checkpoint, or all of them if there is no checkpoint.
         let mut partly_read = None;
-        let salvages = !forbids_gaps && has_integrity_checkpoints && !self.state.borrow().can_reset();
+        let should_salvage = !forbids_gaps && has_integrity_checkpoints && !self.state.borrow().can_reset();
         for segment in segments {
             let follows_damage =
-                salvages && segment.size > 0 && segment.base_offset > self.state.borrow().written_end;
+                should_salvage && segment.size > 0 && segment.base_offset > self.state.borrow().written_end;
             if let Some(previous) = partly_read.take_if(|_| follows_damage) {
                 Box::pin(self.recover_corrupt_segment(&previous, segment.base_offset)).await?;
             }
@@ -389,7 +389,7 @@ pub(super) fn segments_in(files: &[ScannedFile], extension: &str) -> Vec<Segment
         created_ms: file.modified_ms,
         modified_ms: file.modified_ms,
         is_hard_linked: file.is_hard_linked,
-        has_aborted: indexed.contains(&base_offset),
+        has_txn_index: indexed.contains(&base_offset),
         ..SegmentMeta::new(base_offset)
     };
     let mut segments: Vec<_> = with_suffix("log").map(segment).collect();
@@ -438,7 +438,7 @@ impl<D: Disk> LogInner<D> {
     /// Discards the log's spans in retained files that lie outside the recovered segments: those left by a
     /// deletion or truncation, and those whose batches are replayed from the journal.
     async fn trim_spans(&self) -> Result<(), StorageError> {
-        let (start, end, quarantines) = {
+        let (start, end, should_quarantine) = {
             let state = self.state.borrow();
             let start = state
                 .segments
@@ -446,7 +446,7 @@ impl<D: Disk> LogInner<D> {
                 .map_or(SegmentPosition::MIN, |first| SegmentPosition::new(first.base_offset, 0));
             (start, SegmentPosition::end_of(&state.segments), state.damage.is_incomplete)
         };
-        if quarantines {
+        if should_quarantine {
             self.preserve_spans_in_recovery(end..SegmentPosition::MAX).await?;
         }
         self.shared.retained.discard(self.id, SegmentPosition::MIN..start);
@@ -470,9 +470,11 @@ impl<D: Disk> LogInner<D> {
         };
         let active = self.state.borrow().segments.last().copied();
         // The data after an incomplete log may include records that no other replica has.
-        let quarantines = self.state.borrow().damage.is_incomplete;
+        let should_quarantine = self.state.borrow().damage.is_incomplete;
         match active.filter(|active| is_untrimmed && !active.is_corrupt) {
-            Some(active) if quarantines => self.quarantine_untrimmed(active.base_offset, active.size).await?,
+            Some(active) if should_quarantine => {
+                self.quarantine_untrimmed(active.base_offset, active.size).await?
+            }
             Some(active) => {
                 let file = self.segment_for_writing(active.base_offset).await?;
                 self.trim(&file, &active).await?;
@@ -481,7 +483,7 @@ impl<D: Disk> LogInner<D> {
             None => {}
         }
         for stray in strays {
-            if quarantines {
+            if should_quarantine {
                 self.quarantine_segment(stray, DAMAGED_SUFFIX).await?;
             }
             remove_segment(&self.shared.disk, &self.directory(), stray).await?;

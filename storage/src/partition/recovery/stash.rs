@@ -111,7 +111,7 @@ impl<D: Disk> LogInner<D> {
     ) -> Result<(), StorageError> {
         let disk = &self.shared.disk;
         for suffix in ["log", aborted::SUFFIX] {
-            for segment in segments.iter().filter(|segment| suffix == "log" || segment.has_aborted) {
+            for segment in segments.iter().filter(|segment| suffix == "log" || segment.has_txn_index) {
                 let path =
                     |extension| self.segment_file(segment.base_offset, &format!("{suffix}{extension}"));
                 disk.hard_link(&path(from), &path(to)).await?;

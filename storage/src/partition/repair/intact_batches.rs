@@ -208,13 +208,17 @@ impl<'a, D: Disk> IntactBatches<'a, D> {
         let mut from = self.position + 1;
         while from < file_end {
             let chunk = self.read(from, READ_BYTES).await?;
-            let starts = chunk.len().saturating_sub(BATCH_HEADER_BYTES - 1);
-            for at in (0..starts).filter(|at| self.may_begin_batch(&chunk[*at..])) {
+            let candidate_count = chunk.len().saturating_sub(BATCH_HEADER_BYTES - 1);
+            for at in (0..candidate_count).filter(|at| self.may_begin_batch(&chunk[*at..])) {
                 if self.is_batch_at(from + at as u64).await? {
                     return Ok(from + at as u64);
                 }
             }
-            from = if starts > 0 { from + starts as u64 } else { (from + 1).next_multiple_of(BLOCK as u64) };
+            from = if candidate_count > 0 {
+                from + candidate_count as u64
+            } else {
+                (from + 1).next_multiple_of(BLOCK as u64)
+            };
         }
         Ok(self.size)
     }

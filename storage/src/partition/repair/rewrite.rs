@@ -187,9 +187,9 @@ impl<D: Disk> ShardStore<D> {
                 self.shared.disk.set_modified(&path, new.modified_ms).await?;
             }
             // An omitted transaction index is rebuilt on demand.
-            let keeps_index = segment.has_aborted && !from_leader && !outcome.needs_resync;
+            let keeps_index = segment.has_txn_index && !from_leader && !outcome.needs_resync;
             let aborted = if keeps_index { log.read_txn_index(&segment, offsets.end).await? } else { None };
-            new.has_aborted = has_abort_marker || segment.has_aborted && !outcome.missing.is_empty();
+            new.has_txn_index = has_abort_marker || segment.has_txn_index && !outcome.missing.is_empty();
             let content = NewSegment {
                 path: path.clone(),
                 segment: new,

@@ -13,7 +13,8 @@ impl<D: Disk> PartitionLog<D> {
     /// Loads an unknown largest timestamp from the segment's index, or verifies a loaded one against the
     /// batches. Retention takes the second step only for a segment that appears to have expired.
     ///
-    /// Returns whether it made progress. If not, as after a concurrent append, the caller must not retry at once.
+    /// Returns whether it made progress. If not, as after a concurrent append, the caller must not retry at
+    /// once.
     pub(crate) async fn load_or_verify_timestamp(&self, base_offset: Offset) -> Result<bool, ReadError> {
         let log = &*self.inner;
         let find = || -> Option<SegmentMeta> {
@@ -50,14 +51,16 @@ impl<D: Disk> PartitionLog<D> {
         let log = &*self.inner;
         loop {
             log.wait_for_swap().await;
-            let (found, swaps) = {
+            let (found, swap_count) = {
                 let state = log.state.borrow();
                 state.check_available()?;
-                (state.segment_ranges().find(|(segment, _)| segment.base_offset >= from), state.swaps)
+                (state.segment_ranges().find(|(segment, _)| segment.base_offset >= from), state.swap_count)
             };
             let Some((segment, offsets)) = found else { return Ok(None) };
             let is_current = || {
-                !log.files_changed_since(swaps) && log.has_segment(&segment) && log.state.borrow().is_online()
+                !log.files_changed_since(swap_count)
+                    && log.has_segment(&segment)
+                    && log.state.borrow().is_online()
             };
             let mut batches = IntactBatches::open(log, &segment, offsets.clone()).await?;
             let mut max_timestamp = -1;
@@ -77,7 +80,7 @@ impl<D: Disk> PartitionLog<D> {
                 }
             };
             // Apparent damage may be due to a concurrent truncation, swap or recycling.
-            if corruption.is_some() && log.files_changed_since(swaps) {
+            if corruption.is_some() && log.files_changed_since(swap_count) {
                 continue;
             }
             let is_closed = !log.state.borrow().is_active(segment.base_offset);
@@ -94,7 +97,7 @@ impl<D: Disk> PartitionLog<D> {
                 Some(corruption) => log.mark_corrupt(segment.base_offset, &corruption),
                 // Loading rebuilds a damaged transaction index. If the rebuild needs a damaged segment,
                 // readers retry after that segment is repaired.
-                None if is_current() && is_closed && segment.has_aborted => {
+                None if is_current() && is_closed && segment.has_txn_index => {
                     drop(log.load_txn_index(&segment, offsets.end).await)
                 }
                 None => {}

@@ -76,7 +76,7 @@ impl LogState {
         outcome.missing.iter().for_each(|range| log.damage.add(range.clone()));
         // Invalidate any compaction in progress, which has read the damaged log.
         log.truncations += 1;
-        log.uncleanable = None;
+        log.uncleanable_reason = None;
         log.waiters.wake_all();
     }
 

@@ -10,7 +10,7 @@ use std::rc::Rc;
 impl LogState {
     /// Records that a deleted segment's file is about to be overwritten, which invalidates reads in progress.
     pub(crate) fn on_file_recycled(&mut self) {
-        self.log.swaps += 1;
+        self.log.swap_count += 1;
         self.log.recycled_files += 1;
     }
 
@@ -33,7 +33,7 @@ impl LogState {
         let log = &mut self.log;
         assert_eq!(log.written_end, log.log_end, "everything is in segments");
         log.is_swapping = true;
-        log.journal_from = checkpoint.journal_from;
+        log.replay_after_commit = checkpoint.replay_after_commit;
         log.last_checkpoint = Some(Box::new(checkpoint));
     }
 
@@ -57,7 +57,7 @@ impl LogState {
         if let Some(large_batches) = &mut log.large_batches {
             large_batches.on_truncated();
         }
-        log.swaps += 1;
+        log.swap_count += 1;
         log.truncations += 1;
         log.waiters.wake_all();
         log.check_invariants();
@@ -68,7 +68,7 @@ impl LogState {
     pub(in crate::partition) fn restore_from_stash(&mut self, contents: StashContents) {
         let StashContents { checkpoint, mut segments } = contents;
         self.restore_checkpoint(&PartitionCheckpoint {
-            journal_from: self.log.journal_from,
+            replay_after_commit: self.log.replay_after_commit,
             ..checkpoint.clone()
         });
         let (active, file) =
@@ -106,7 +106,7 @@ impl LogState {
     /// Resets the state once the files are deleted. Invalidates reads in progress, because another partition
     /// may reuse the directory name.
     pub(crate) fn on_files_deleted(&mut self) {
-        let swaps = self.log.swaps + 1;
-        self.log = LogFields { availability: Availability::Deleted, swaps, ..LogFields::default() };
+        let swap_count = self.log.swap_count + 1;
+        self.log = LogFields { availability: Availability::Deleted, swap_count, ..LogFields::default() };
     }
 }

@@ -22,7 +22,7 @@ impl LogState {
         (log.written_end, log.log_end, log.durable_end) = (end, end, end);
         log.high_watermark = checkpoint.high_watermark;
         log.clean_end = checkpoint.clean_end;
-        log.journal_from = checkpoint.journal_from;
+        log.replay_after_commit = checkpoint.replay_after_commit;
         // Format version 1 does not record where a log has gaps.
         let integrity = checkpoint.integrity.as_ref();
         (log.gaps_below, log.damage) =
@@ -46,9 +46,9 @@ impl LogState {
         active: SegmentMeta,
         file: &SegmentMeta,
     ) {
-        let SegmentMeta { created_ms, modified_ms, is_hard_linked, has_aborted, is_corrupt, .. } = *file;
+        let SegmentMeta { created_ms, modified_ms, is_hard_linked, has_txn_index, is_corrupt, .. } = *file;
         let active =
-            SegmentMeta { created_ms, modified_ms, is_hard_linked, has_aborted, is_corrupt, ..active };
+            SegmentMeta { created_ms, modified_ms, is_hard_linked, has_txn_index, is_corrupt, ..active };
         let log = &mut self.log;
         log.segments = closed;
         log.segments.push(active);
@@ -126,7 +126,7 @@ impl LogState {
 
     /// Skips the journal entries up to `commit`, in which an earlier log of this partition was deleted.
     pub(crate) fn skip_journal_through(&mut self, commit: u64) {
-        self.log.journal_from = commit;
+        self.log.replay_after_commit = commit;
     }
 
     /// Resets the journal-related state, after all replayed entries have been flushed to segments.
@@ -136,8 +136,8 @@ impl LogState {
     }
 
     /// Completes recovery, once all recovered data is durable. The journal continues after `last_commit`, so
-    /// `journal_from` is capped there. It can be higher if a power failure dropped unsynced commits or the
-    /// number of shards has changed.
+    /// `replay_after_commit` is capped there. It can be higher if a power failure dropped unsynced commits or
+    /// the number of shards has changed.
     pub(crate) fn finish_recovery(&mut self, last_commit: u64) {
         let log = &mut self.log;
         log.durable_end = log.log_end;
@@ -146,9 +146,9 @@ impl LogState {
             HighWatermarkMode::Replicated => log.high_watermark.clamp(log.log_start, log.log_end),
         });
         log.committed_end = log.high_watermark;
-        log.journal_from = log.journal_from.min(last_commit);
+        log.replay_after_commit = log.replay_after_commit.min(last_commit);
         if let Some(checkpoint) = &mut log.last_checkpoint {
-            checkpoint.journal_from = checkpoint.journal_from.min(last_commit);
+            checkpoint.replay_after_commit = checkpoint.replay_after_commit.min(last_commit);
         }
         log.check_invariants();
     }

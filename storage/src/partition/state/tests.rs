@@ -54,7 +54,7 @@ fn appends_continue_at_the_truncation_offset() {
     state.advance_high_watermark(Offset(30));
     state.begin_truncation();
     state.prepare_truncation(PartitionCheckpoint {
-        journal_from: 3,
+        replay_after_commit: 3,
         ..PartitionCheckpoint::from_state(&state)
     });
     let first = SegmentMeta { size: 100, ..state.segments[0] };

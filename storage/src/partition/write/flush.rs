@@ -242,7 +242,7 @@ impl<D: Disk> LogInner<D> {
         let bytes: usize = batches.iter().map(|(b, _)| b.size as usize).sum();
         let partial = (active.size % BLOCK as u64) as usize;
         let start = active.size - partial as u64;
-        let last_block = match last_block.or_else(|| self.cached_end(&active, partial)) {
+        let last_block = match last_block.or_else(|| self.cached_last_bytes(&active, partial)) {
             Some(block) => block,
             None => self.reader(Rc::clone(&file), active.base_offset).read_at(start, partial).await?,
         };
@@ -270,7 +270,7 @@ impl<D: Disk> LogInner<D> {
     }
 
     /// The last `len` bytes of the active segment, if the cache still has them.
-    fn cached_end(&self, active: &SegmentMeta, len: usize) -> Option<Bytes> {
+    fn cached_last_bytes(&self, active: &SegmentMeta, len: usize) -> Option<Bytes> {
         let (state, cache) = (self.state.borrow(), self.shared.cache.borrow());
         let mut batches = state.tail.iter_before(state.written_end);
         let (mut bytes, mut missing, mut end) = (vec![0; len], len, state.written_end);

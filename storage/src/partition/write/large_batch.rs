@@ -165,7 +165,7 @@ impl LogState {
     }
 
     fn segment_end(&self) -> Option<SegmentEnd> {
-        self.segments.last().map(|active| (active.base_offset, active.size, self.swaps))
+        self.segments.last().map(|active| (active.base_offset, active.size, self.swap_count))
     }
 
     /// Caches the active segment's last, partial block after a write.

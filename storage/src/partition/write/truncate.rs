@@ -227,7 +227,7 @@ impl<D: Disk> ShardStore<D> {
                     .transactions
                     .as_ref()
                     .map_or(Vec::new(), |transactions| transactions.aborted().to_vec()),
-                journal_from: self.shared.durable.get(),
+                replay_after_commit: self.shared.durable.get(),
                 is_truncated: true,
                 integrity: state.has_integrity_checkpoints.then(|| {
                     let start = plan.segments.first().map_or(plan.end, |first| first.base_offset);
@@ -369,7 +369,7 @@ impl<D: Disk> LogInner<D> {
             is_last_shorter = size < last.size;
             let last = segments.last_mut().expect("checked above");
             // A compacted segment may become the active one, which is always cached under revision 0.
-            *last = SegmentMeta { size, max_timestamp: None, revision: 0, aborted_crc: None, ..*last };
+            *last = SegmentMeta { size, max_timestamp: None, revision: 0, txn_index_crc: None, ..*last };
         }
         epochs.truncate_back(to);
         let (producers, undo) = self.producers_at(to, &segments).await?;
@@ -385,7 +385,7 @@ impl<D: Disk> LogInner<D> {
         to: Offset,
         segments: &[SegmentMeta],
     ) -> Result<(ProducerStates, VecDeque<UndoEntry>), ReadError> {
-        let (mut producers, transactions, is_committed) = {
+        let (mut producers, transactions, truncates_committed) = {
             let state = self.state.borrow();
             (state.producers.clone(), state.transactions.clone(), to < state.high_watermark)
         };
@@ -395,7 +395,7 @@ impl<D: Disk> LogInner<D> {
             false => transactions.roll_back(to, &mut producers),
         }
         let has_markers = producers.entries().any(|entry| entry.coordinator_epoch.is_some());
-        if is_committed && (has_markers || !transactions.is_empty()) {
+        if truncates_committed && (has_markers || !transactions.is_empty()) {
             // After an unclean election, rebuild the state, because markers below the high watermark have no
             // undo entries.
             producers = ProducerStates::default();

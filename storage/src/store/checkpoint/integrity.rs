@@ -7,7 +7,7 @@
 //!             closed segments u32 × {base offset i64, size u64, flags u8, [CRC-32C of the transaction index u32], [largest timestamp i64],
 //!                                    [size after the swap u64]}
 //! ```
-//! A segment's flags are 1 (has aborted transactions), 2 (corrupt), 4 (being replaced, so it has either of
+//! A segment's flags are 1 (has a transaction index), 2 (corrupt), 4 (being replaced, so it has either of
 //! two sizes), 8 (the checksum follows) and 16 (the timestamp follows).
 
 use bytes::Buf;
@@ -18,7 +18,7 @@ use crate::partition::segment::SegmentMeta;
 use crate::types::Offset;
 
 const INCOMPLETE: u8 = 1;
-const HAS_ABORTED: u8 = 1;
+const HAS_TXN_INDEX: u8 = 1;
 const CORRUPT: u8 = 2;
 const BEING_REPLACED: u8 = 4;
 const HAS_CHECKSUM: u8 = 8;
@@ -60,13 +60,13 @@ impl Integrity {
             out.extend(segment.base_offset.0.to_le_bytes());
             out.extend(segment.size.to_le_bytes());
             out.push(
-                flag(segment.has_aborted, HAS_ABORTED)
+                flag(segment.has_txn_index, HAS_TXN_INDEX)
                     | flag(segment.is_corrupt, CORRUPT)
                     | flag(segment.size_after_swap.is_some(), BEING_REPLACED)
-                    | flag(segment.aborted_crc.is_some(), HAS_CHECKSUM)
+                    | flag(segment.txn_index_crc.is_some(), HAS_CHECKSUM)
                     | flag(segment.verified_max_timestamp().is_some(), HAS_TIMESTAMP),
             );
-            out.extend(segment.aborted_crc.into_iter().flat_map(u32::to_le_bytes));
+            out.extend(segment.txn_index_crc.into_iter().flat_map(u32::to_le_bytes));
             out.extend(segment.verified_max_timestamp().into_iter().flat_map(i64::to_le_bytes));
             out.extend(segment.size_after_swap.into_iter().flat_map(u64::to_le_bytes));
         }
@@ -85,9 +85,9 @@ impl Integrity {
                 (Offset(r.try_get_i64_le()?), r.try_get_u64_le()?, r.try_get_u8()?);
             closed.push(SegmentMeta {
                 size,
-                has_aborted: flags & HAS_ABORTED != 0,
+                has_txn_index: flags & HAS_TXN_INDEX != 0,
                 is_corrupt: flags & CORRUPT != 0,
-                aborted_crc: if flags & HAS_CHECKSUM != 0 { Some(r.try_get_u32_le()?) } else { None },
+                txn_index_crc: if flags & HAS_CHECKSUM != 0 { Some(r.try_get_u32_le()?) } else { None },
                 max_timestamp: if flags & HAS_TIMESTAMP != 0 { Some(r.try_get_i64_le()?) } else { None },
                 size_after_swap: if flags & BEING_REPLACED != 0 { Some(r.try_get_u64_le()?) } else { None },
                 ..SegmentMeta::new(base_offset)

@@ -54,7 +54,8 @@ impl JournalSummary {
         id: &TopicIdPartition,
         checkpoint: &PartitionCheckpoint,
     ) -> Option<Offset> {
-        let reference = self.large_batches.get(id).filter(|(commit, _)| commit.0 > checkpoint.journal_from);
+        let reference =
+            self.large_batches.get(id).filter(|(commit, _)| commit.0 > checkpoint.replay_after_commit);
         (!self.is_damaged).then(|| reference.map_or(checkpoint.flushed_end, |(_, end)| *end))
     }
 
@@ -78,8 +79,8 @@ impl JournalSummary {
         id: &TopicIdPartition,
         checkpoint: Option<&PartitionCheckpoint>,
     ) -> Option<Deletion> {
-        let journal_from = checkpoint.map_or(0, |checkpoint| checkpoint.journal_from);
-        let commit = *self.deletions.get(id).filter(|commit| commit.0 > journal_from)?;
+        let replay_after_commit = checkpoint.map_or(0, |checkpoint| checkpoint.replay_after_commit);
+        let commit = *self.deletions.get(id).filter(|commit| commit.0 > replay_after_commit)?;
         let keeps_files = self.large_batches.get(id).is_some_and(|(reference, _)| *reference > commit);
         Some(Deletion { commit, keeps_files })
     }

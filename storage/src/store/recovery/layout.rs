@@ -146,7 +146,7 @@ impl Layout {
 
 /// Returns the name and content of a replacement layout file, if the stored one is missing or contradicts the
 /// directories in `shards/`. Call it before any shard runs.
-pub(crate) fn replacement(data_dir: &Path) -> io::Result<Option<(&'static str, String)>> {
+pub(crate) fn replacement_file(data_dir: &Path) -> io::Result<Option<(&'static str, String)>> {
     fn numbered<N: FromStr>(directory: &Path) -> Vec<N> {
         let entries = fs::read_dir(directory).into_iter().flatten().flatten();
         entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok()).collect()

@@ -83,7 +83,9 @@ pub(crate) fn are_checkpoints_lost<D: Disk>(
     was_opened: bool,
 ) -> bool {
     match checkpoints.has_records {
-        true => checkpoints.covered.is_some_and(|covered| covered < journal.released().0),
+        true => {
+            checkpoints.covered_commit.is_some_and(|covered_commit| covered_commit < journal.released().0)
+        }
         false => was_opened || checkpoints.are_lost || journal.last().0 > 0,
     }
 }
@@ -475,7 +477,7 @@ impl<'a, D: Disk> Replay<'a, D> {
         let log = self.shared.log_by_id(&header.partition).filter(|_| header.kind.is_batch())?;
         let is_contradicted = {
             let state = log.state.borrow();
-            self.commit > state.journal_from
+            self.commit > state.replay_after_commit
                 && header.base_offset < state.log_end
                 && state.is_online()
                 && state.can_reset()
@@ -490,7 +492,8 @@ impl<'a, D: Disk> Replay<'a, D> {
     fn salvage_entry(&mut self, entry: ScannedEntry) {
         let is_batch = matches!(entry.header.kind, EntryKind::Batch | EntryKind::BatchAfterGap);
         let log = self.shared.log_by_id(&entry.header.partition);
-        if let Some(log) = log.filter(|log| is_batch && self.commit > log.state.borrow().journal_from) {
+        if let Some(log) = log.filter(|log| is_batch && self.commit > log.state.borrow().replay_after_commit)
+        {
             self.salvage.entry(log.index).or_default().push((entry.header.base_offset, entry.payload));
         }
     }
@@ -505,7 +508,7 @@ impl<'a, D: Disk> Replay<'a, D> {
             self.apply_unassigned(entry);
             return;
         };
-        if self.commit <= log.state.borrow().journal_from {
+        if self.commit <= log.state.borrow().replay_after_commit {
             return;
         }
         let is_offline = matches!(log.state.borrow().availability, Availability::Offline(_));

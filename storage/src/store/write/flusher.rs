@@ -72,7 +72,7 @@ pub(crate) async fn run<D: Disk>(
         shared.journal.set_zero_fills(!shared.is_retaining());
         let round = match shared.file_to_retain() {
             Some(_) => Round::Retain,
-            None => Round::Copy { up_to: shared.next_round_end(), logs_max: shared.next_round_logs() },
+            None => Round::Copy { up_to: shared.next_round_end(), logs_max: shared.next_round_logs_max() },
         };
         match flush_round(&shared, &checkpoints, round).await {
             Ok(()) => shared.flags.is_out_of_space.set(false),
@@ -110,7 +110,7 @@ impl<D: Disk> Shared<D> {
         self.utilization() >= if oldest.is_new { NEW_LOGS_FLUSH_FILL_RATIO } else { FLUSH_FILL_RATIO }
     }
 
-    fn next_round_logs(&self) -> usize {
+    fn next_round_logs_max(&self) -> usize {
         let (dirty, round_logs) = (self.dirty.borrow(), self.config.max_round_logs);
         let creates_many = dirty.len() > round_logs && dirty.oldest().is_some_and(|log| log.is_new);
         if creates_many { round_logs.div_ceil(NEW_LOG_WEIGHT) } else { round_logs }

@@ -58,7 +58,7 @@ pub(crate) async fn flush<D: Disk>(
 /// How many of `logs` to flush next.
 fn logs_per_sync<D: Disk>(shared: &Shared<D>, logs: &[Rc<LogInner<D>>]) -> usize {
     let mut new = (0..logs.len()).filter(|index| !logs[*index].state.borrow().has_directory);
-    new.nth(GROUP_NEW_LOGS_MAX).filter(|_| shared.creates_files_slowly()).unwrap_or(logs.len())
+    new.nth(GROUP_NEW_LOGS_MAX).filter(|_| shared.should_pace_file_creation()).unwrap_or(logs.len())
 }
 
 /// Whether this many logs should be synced with one `syncfs`.

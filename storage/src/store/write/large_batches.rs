@@ -54,9 +54,9 @@ const DURABLE_BYTES_IN_FLIGHT: usize = 8 << 20;
 const WRITERS_MAX: usize = 64;
 
 /// The size of a buffer that the small batches of busy logs share, if the cache holds at least
-/// [`PACKS_PER_CACHE_MIN`] of them. A buffer for each batch would fragment the heap.
-const PACK_BYTES: usize = 512 << 10;
-const PACKS_PER_CACHE_MIN: usize = 32;
+/// [`SHARED_BUFFERS_PER_CACHE_MIN`] of them. A buffer for each batch would fragment the heap.
+const SHARED_BUFFER_BYTES: usize = 512 << 10;
+const SHARED_BUFFERS_PER_CACHE_MIN: usize = 32;
 
 /// The queue of logs with pending direct writes.
 #[derive(Debug)]
@@ -80,7 +80,9 @@ impl LargeBatchQueue {
             awaiting_space: Cell::default(),
             gate: ByteGate::new(DURABLE_BYTES_IN_FLIGHT),
             writers: ByteGate::new(config.log_concurrency(WRITERS_MAX)),
-            packer: RefCell::new(Packer::new(PACK_BYTES.min(config.cache_bytes / PACKS_PER_CACHE_MIN))),
+            packer: RefCell::new(Packer::new(
+                SHARED_BUFFER_BYTES.min(config.cache_bytes / SHARED_BUFFERS_PER_CACHE_MIN),
+            )),
         }
     }
 

@@ -17,7 +17,7 @@ const LAG_LOGS_MAX: usize = 16;
 
 impl<D: Disk> Shared<D> {
     /// Whether the flusher should create files slowly, because commits are frequent and nothing waits for it.
-    pub(super) fn creates_files_slowly(&self) -> bool {
+    pub(super) fn should_pace_file_creation(&self) -> bool {
         self.gates.expects_commit()
             && self.utilization() < FLUSH_FILL_RATIO
             && !self.is_stopping()
@@ -27,7 +27,7 @@ impl<D: Disk> Shared<D> {
 
     /// Flushes as many of the dirty logs without files as time permits. They stay dirty.
     pub(super) async fn create_new_logs(&self) -> Result<(), StorageError> {
-        if !self.creates_files_slowly() {
+        if !self.should_pace_file_creation() {
             return Ok(());
         }
         let (new, mut created) = (self.dirty.borrow().new_logs(), Vec::new());
@@ -37,7 +37,8 @@ impl<D: Disk> Shared<D> {
         let used_at_start = self.utilization();
         let budget_per_log = (FLUSH_FILL_RATIO - used_at_start) / new.len() as f64;
         let has_time_for = |logs: usize| {
-            self.creates_files_slowly() && self.utilization() < used_at_start + budget_per_log * logs as f64
+            self.should_pace_file_creation()
+                && self.utilization() < used_at_start + budget_per_log * logs as f64
         };
         for index in new {
             let started_at = self.disk.elapsed();

@@ -163,7 +163,7 @@ impl LogState {
             || self.config.planted.has(crate::planted::PlantedBug::TieredLogCompactedLocally);
         self.config.cleanup_compact
             && is_local
-            && self.uncleanable.is_none()
+            && self.uncleanable_reason.is_none()
             && self.is_online()
             && !self.is_damaged()
     }
@@ -173,7 +173,7 @@ impl LogState {
             segments: &self.segments,
             clean_end: self.clean_end,
             log_start: self.log_start,
-            stable_end: self.last_stable_offset(),
+            last_stable_offset: self.last_stable_offset(),
             now_ms,
         }
     }

@@ -18,7 +18,7 @@ pub struct CompactionInput<'a> {
     pub log_start: Offset,
     /// Records at or above this offset are not cleaned: they may be truncated, or belong to an open
     /// transaction.
-    pub stable_end: Offset,
+    pub last_stable_offset: Offset,
     /// The wall-clock time, in milliseconds since the epoch.
     pub now_ms: i64,
 }
@@ -87,7 +87,7 @@ pub fn cleanable_range(input: &CompactionInput<'_>, config: &LogConfig) -> Clean
         let (segment, end) = (&input.segments[i], input.segments[i + 1].base_offset);
         let is_too_recent = config.min_compaction_lag_ms > 0
             && (segment.is_timestamp_unverified || segment.newest_ms().is_none_or(|t| t > recent_after));
-        if end > input.stable_end || is_too_recent {
+        if end > input.last_stable_offset || is_too_recent {
             break;
         }
         range.first_uncleanable = end;
@@ -144,7 +144,7 @@ mod tests {
             segments,
             clean_end: Offset(clean_end),
             log_start: Offset(0),
-            stable_end: Offset(1000),
+            last_stable_offset: Offset(1000),
             now_ms: NOW,
         }
     }
@@ -193,7 +193,7 @@ mod tests {
         unknown[0].max_timestamp = None;
         assert_eq!(end(&config, input(&unknown, 0)), 0);
         let config = LogConfig::default();
-        assert_eq!(end(&config, CompactionInput { stable_end: Offset(29), ..input(&s, 0) }), 20);
+        assert_eq!(end(&config, CompactionInput { last_stable_offset: Offset(29), ..input(&s, 0) }), 20);
     }
 
     #[test]

@@ -35,7 +35,7 @@ const LOGGER: &str = "storage::partition::cleaner::swap";
 
 const CLEANED_SUFFIX: &str = "log.cleaned";
 const SWAP_SUFFIX: &str = "swap";
-const CLEANED_ABORTED_SUFFIX: &str = "txnindex.cleaned";
+const CLEANED_TXN_INDEX_SUFFIX: &str = "txnindex.cleaned";
 
 /// A segment produced by compaction or repair.
 pub(crate) struct NewSegment {
@@ -67,7 +67,7 @@ fn parse_swap_name(name: &str) -> Option<(Offset, Offset)> {
 /// Whether recovery may add this file to the log to complete a swap.
 pub(crate) fn is_swap_file(name: &str) -> bool {
     parse_swap_name(name).is_some()
-        || parse_file_name(name).is_some_and(|(_, suffix)| suffix == CLEANED_ABORTED_SUFFIX)
+        || parse_file_name(name).is_some_and(|(_, suffix)| suffix == CLEANED_TXN_INDEX_SUFFIX)
 }
 
 /// Completes interrupted swaps and removes unfinished files. `names` are the files in the directory. Must run
@@ -84,7 +84,7 @@ pub(crate) async fn recover<D: Disk>(
             disk.remove_in_background(&directory.join(name)).await?;
         }
         let is_unfinished = parse_file_name(name).is_some_and(|(base, suffix)| match suffix {
-            CLEANED_ABORTED_SUFFIX => !has_swap_file(base),
+            CLEANED_TXN_INDEX_SUFFIX => !has_swap_file(base),
             suffix => suffix == CLEANED_SUFFIX,
         });
         if is_unfinished {
@@ -104,9 +104,9 @@ pub(crate) async fn recover<D: Disk>(
         let file = disk.open(&directory.join(swap_name(base, end)), OpenMode::READ).await?;
         let is_empty = file.len().await? == 0;
         file.close().await?;
-        let cleaned_aborted = file_name(base, CLEANED_ABORTED_SUFFIX);
-        let has_aborted = names.clone().any(|name| name == cleaned_aborted);
-        complete_swap(disk, directory, (base, end), &replaced, has_aborted, is_empty && !is_first).await?;
+        let cleaned_txn_index = file_name(base, CLEANED_TXN_INDEX_SUFFIX);
+        let has_txn_index = names.clone().any(|name| name == cleaned_txn_index);
+        complete_swap(disk, directory, (base, end), &replaced, has_txn_index, is_empty && !is_first).await?;
         tracing::info!(target: LOGGER, directory = %directory.display(), %base, %end, "completed an interrupted segment swap");
     }
     Ok(has_changed)
@@ -118,7 +118,7 @@ async fn complete_swap<D: Disk>(
     directory: &Path,
     (base, end): (Offset, Offset),
     replaced: &[Offset],
-    has_aborted: bool,
+    has_txn_index: bool,
     removes_new: bool,
 ) -> Result<(), StorageError> {
     for offset in replaced {
@@ -129,8 +129,8 @@ async fn complete_swap<D: Disk>(
         remove_segment(disk, directory, *offset).await?;
     }
     disk.sync_dir(directory).await?;
-    if has_aborted {
-        let cleaned = directory.join(file_name(base, CLEANED_ABORTED_SUFFIX));
+    if has_txn_index {
+        let cleaned = directory.join(file_name(base, CLEANED_TXN_INDEX_SUFFIX));
         disk.rename(&cleaned, &directory.join(file_name(base, aborted::SUFFIX))).await?;
         disk.sync_dir(directory).await?;
     }
@@ -173,10 +173,10 @@ impl<D: Disk> LogInner<D> {
         content: NewSegment,
     ) -> Result<bool, StorageError> {
         let NewSegment { path, repair, segment, index, aborted } = content;
-        let has_aborted = !aborted.is_empty();
+        let has_txn_index = !aborted.is_empty();
         let new = SegmentMeta {
-            has_aborted: has_aborted || segment.has_aborted,
-            aborted_crc: aborted::checksum(&aborted),
+            has_txn_index: has_txn_index || segment.has_txn_index,
+            txn_index_crc: aborted::checksum(&aborted),
             ..segment
         };
         let shared = &self.shared;
@@ -192,8 +192,8 @@ impl<D: Disk> LogInner<D> {
         // Later checkpoints list whichever files exist at that time.
         let _guard = PreparedSwapGuard(self, old);
         prepared?;
-        if has_aborted {
-            let path = directory.join(file_name(base, CLEANED_ABORTED_SUFFIX));
+        if has_txn_index {
+            let path = directory.join(file_name(base, CLEANED_TXN_INDEX_SUFFIX));
             write_file(disk, &path, &aborted::encode(&aborted)).await?;
         }
         disk.rename(&path, &swap).await?;
@@ -203,7 +203,7 @@ impl<D: Disk> LogInner<D> {
         let removes_new = new.size == 0 && first_index > 0 && repair.is_none();
         let result = async {
             disk.sync_dir(&directory).await?;
-            complete_swap(disk, &directory, (base, end), &replaced, has_aborted, removes_new).await
+            complete_swap(disk, &directory, (base, end), &replaced, has_txn_index, removes_new).await
         };
         let result = result.await;
 
@@ -263,7 +263,7 @@ impl<D: Disk> LogInner<D> {
                 state.update_segment(segment.base_offset, |segment| {
                     segment.size_after_swap =
                         Some(if segment.base_offset == new.base_offset { new.size } else { 0 });
-                    segment.has_aborted |= new.has_aborted && repair.is_some();
+                    segment.has_txn_index |= new.has_txn_index && repair.is_some();
                 });
             }
         }
@@ -346,7 +346,7 @@ mod tests {
     fn the_transaction_index_is_swapped_with_its_segment() {
         let log = |n: i64| file_name(Offset(n), "log");
         let (txn_index, cleaned) =
-            (file_name(Offset(0), "txnindex"), file_name(Offset(0), CLEANED_ABORTED_SUFFIX));
+            (file_name(Offset(0), "txnindex"), file_name(Offset(0), CLEANED_TXN_INDEX_SUFFIX));
         assert_eq!(files_after_recovery(&[], &[&cleaned, &log(0), &txn_index]), [log(0), txn_index.clone()]);
         let files = [log(0), txn_index.clone(), log(10), log(20), cleaned, swap_name(Offset(0), Offset(20))];
         let files: Vec<&str> = files.iter().map(String::as_str).collect();

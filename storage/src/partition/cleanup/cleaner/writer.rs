@@ -56,21 +56,21 @@ impl<D: Disk> SegmentWriter<D> {
         self.segment.size
     }
 
-    /// Appends the filtered batches. `gate` limits the writes in flight.
-    pub(crate) async fn add(&mut self, filtered: &FilterResult, gate: &DiskGates) -> DiskResult<()> {
-        self.add_bytes(&filtered.batches, &filtered.bytes, gate).await
+    /// Appends the filtered batches. `gates` limits the writes in flight.
+    pub(crate) async fn add(&mut self, filtered: &FilterResult, gates: &DiskGates) -> DiskResult<()> {
+        self.add_bytes(&filtered.batches, &filtered.bytes, gates).await
     }
 
     /// Appends one batch unchanged.
-    pub(crate) async fn add_batch(&mut self, batch: &BatchView<'_>, gate: &DiskGates) -> DiskResult<()> {
-        self.add_bytes(&[IndexedBatch::new(0, batch)], batch.bytes(), gate).await
+    pub(crate) async fn add_batch(&mut self, batch: &BatchView<'_>, gates: &DiskGates) -> DiskResult<()> {
+        self.add_bytes(&[IndexedBatch::new(0, batch)], batch.bytes(), gates).await
     }
 
     async fn add_bytes(
         &mut self,
         batches: &[IndexedBatch],
         bytes: &[u8],
-        gate: &DiskGates,
+        gates: &DiskGates,
     ) -> DiskResult<()> {
         for batch in batches {
             let indexed = IndexedBatch { position: self.segment.size, ..*batch };
@@ -80,15 +80,15 @@ impl<D: Disk> SegmentWriter<D> {
         }
         self.pending.extend_from_slice(bytes);
         while self.pending.len() >= self.write_bytes {
-            self.write(self.write_bytes, gate).await?;
+            self.write(self.write_bytes, gates).await?;
         }
         Ok(())
     }
 
     /// Writes the remaining bytes and syncs the file, but not its directory entry.
-    pub(crate) async fn finish(mut self, gate: &DiskGates) -> DiskResult<(SegmentMeta, SegmentIndex)> {
+    pub(crate) async fn finish(mut self, gates: &DiskGates) -> DiskResult<(SegmentMeta, SegmentIndex)> {
         if !self.pending.is_empty() {
-            self.write(self.pending.len(), gate).await?;
+            self.write(self.pending.len(), gates).await?;
         }
         self.file.truncate(self.segment.size).await?;
         self.file.sync_data().await?;
@@ -98,9 +98,9 @@ impl<D: Disk> SegmentWriter<D> {
     }
 
     /// Writes the first `len` pending bytes, which end a block or the segment.
-    async fn write(&mut self, len: usize, gate: &DiskGates) -> DiskResult<()> {
+    async fn write(&mut self, len: usize, gates: &DiskGates) -> DiskResult<()> {
         let aligned = block_align(len);
-        let _permit = gate.write(aligned).await;
+        let _permit = gates.write(aligned).await;
         let mut buffer = self.disk.alloc(aligned);
         buffer[..len].copy_from_slice(&self.pending[..len]);
         buffer[len..aligned].fill(0);
