@@ -81,7 +81,7 @@ fn collect(shard: &Rc<Shard>, samples: &mut Samples) {
             shard.broker.share_sessions.count() as f64,
         );
         shard.broker.clock.collect(samples);
-        shard.token_keys.collect(samples);
+        shard.oauth_keys.collect(samples);
         let partition_stats =
             broker_partition_stats(&shard.image(), shard.broker_id(), &shard.live_config().topic_defaults);
         replication::metrics::collect_partition_stats(&partition_stats, samples);

@@ -61,7 +61,7 @@ pub struct ShardTask {
     /// The state that all shards share.
     pub info: Arc<BrokerInfo>,
     /// The keys that verify OAUTHBEARER tokens.
-    pub token_keys: Arc<JwksCache>,
+    pub oauth_keys: Arc<JwksCache>,
     /// The bucket of tiered storage.
     pub bucket: Option<Box<dyn Bucket + Send>>,
     /// The queue of the metrics that clients push.
@@ -128,7 +128,7 @@ impl ShardTask {
             id,
             broker: info.clone(),
             control: &Control,
-            token_keys: self.token_keys,
+            oauth_keys: self.oauth_keys,
             client_metrics: self.client_metrics,
             http: self.http,
             schemas: Default::default(),

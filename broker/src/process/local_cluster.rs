@@ -90,14 +90,14 @@ pub fn join(config: &mut Config, port: u16, chroot: &str) -> io::Result<Option<L
     }
     let copy_dir = config.data_dir.join(COPY_DIR);
     // SAFETY: the call has no arguments and always succeeds.
-    let user = unsafe { libc::getuid() };
-    let shared_dir = std::env::temp_dir().join(format!("broker-neighbours-{user}")).join(port.to_string());
+    let uid = unsafe { libc::getuid() };
+    let shared_dir = std::env::temp_dir().join(format!("broker-neighbours-{uid}")).join(port.to_string());
     let io_error = |path: &Path, error: io::Error| {
         io::Error::new(error.kind(), format!("cannot use {}: {error}", path.display()))
     };
-    ensure_private_dir(shared_dir.parent().expect("the path has a parent"), user)
+    ensure_private_dir(shared_dir.parent().expect("the path has a parent"), uid)
         .map_err(|error| io_error(&shared_dir, error))?;
-    ensure_private_dir(&shared_dir, user).map_err(|error| io_error(&shared_dir, error))?;
+    ensure_private_dir(&shared_dir, uid).map_err(|error| io_error(&shared_dir, error))?;
     let registry = shared_dir.join("endpoints");
     let (shared_dir, chroot) =
         locate(&shared_dir, &copy_dir, chroot).map_err(|error| io_error(&shared_dir, error))?;
@@ -221,13 +221,13 @@ fn serve_zookeeper_at(config: &mut Config, port: u16) {
 }
 
 /// Creates a private directory, or verifies that no other user can have prepared the existing one.
-fn ensure_private_dir(shared_dir: &Path, user: u32) -> io::Result<()> {
+fn ensure_private_dir(shared_dir: &Path, uid: u32) -> io::Result<()> {
     match fs::DirBuilder::new().mode(0o700).create(shared_dir) {
         Err(error) if error.kind() != io::ErrorKind::AlreadyExists => return Err(error),
         _ => {}
     }
     let metadata = fs::symlink_metadata(shared_dir)?;
-    if !metadata.is_dir() || metadata.uid() != user || metadata.mode() & 0o077 != 0 {
+    if !metadata.is_dir() || metadata.uid() != uid || metadata.mode() & 0o077 != 0 {
         return Err(io::Error::new(
             io::ErrorKind::PermissionDenied,
             "not a private directory owned by this user",

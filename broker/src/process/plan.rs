@@ -40,7 +40,7 @@ impl ResourcePlan {
     pub(crate) fn new(config: &Config) -> Result<ResourcePlan, Error> {
         let cgroup = CgroupLimits::for_current_process();
         let shard_bytes_min = u64::from(config.socket_request_max_bytes) + SHARD_CACHE_BYTES_MIN;
-        let total = config.memory.map_or_else(
+        let memory_bytes = config.memory.map_or_else(
             || memory::available_to_process(&cgroup) / DEFAULT_MEMORY_DIVISOR,
             |memory| memory.0,
         );
@@ -50,7 +50,7 @@ impl ResourcePlan {
             (Cores::All, None) => ShardPlacement::automatic(
                 allowed,
                 cgroup.cpus,
-                (total / shard_bytes_min).min(volume::shards_max(&config.data_dir)),
+                (memory_bytes / shard_bytes_min).min(volume::shards_max(&config.data_dir)),
             ),
             (Cores::All, Some(count)) => {
                 ShardPlacement::round_robin(&allowed, count, count >= allowed.len())?
@@ -71,10 +71,10 @@ impl ResourcePlan {
             );
         }
         let count = shards.cores.len() as u64;
-        let shard_memory_bytes = total / count;
+        let shard_memory_bytes = memory_bytes / count;
         if shard_memory_bytes < shard_bytes_min {
             return Err(Error::Other(format!(
-                "memory = {total} bytes leaves {shard_memory_bytes} for each of {count} shards, but each needs {shard_bytes_min} (socket_request_max_bytes \
+                "memory = {memory_bytes} bytes leaves {shard_memory_bytes} for each of {count} shards, but each needs {shard_bytes_min} (socket_request_max_bytes \
                  plus {SHARD_CACHE_BYTES_MIN} for the cache); increase memory, use fewer cores or shards, or lower socket_request_max_bytes",
             )));
         }

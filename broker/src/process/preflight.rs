@@ -27,10 +27,10 @@ pub struct Preflight {
     pub(super) io: IoPlan,
     pub(super) plan: ResourcePlan,
     pub(super) bootstrap_users: Vec<UserLine>,
-    pub(super) token_keys: Arc<JwksCache>,
+    pub(super) oauth_keys: Arc<JwksCache>,
     pub(super) bucket: Option<broker_bucket::ObjectBucket>,
     pub(super) admin_token: Option<Secret>,
-    pub(super) token_key: Option<Secret>,
+    pub(super) delegation_token_key: Option<Secret>,
     pub(super) per_ip: Option<Arc<PerIpLimits>>,
     /// One entry for each of [`tls::all_listeners`].
     pub(super) listener_tls: Vec<Option<ListenerTls>>,
@@ -80,7 +80,8 @@ impl Preflight {
         let mut secret =
             |setting, file: &Option<PathBuf>| problems.record(Secret::read(setting, file.as_ref()?));
         let admin_token = secret("admin_token_file", &config.admin_token_file);
-        let token_key = secret("delegation_token_secret_key_file", &config.delegation_token_secret_key_file);
+        let delegation_token_key =
+            secret("delegation_token_secret_key_file", &config.delegation_token_secret_key_file);
         if config.is_clustered() {
             secret("cluster_secret_file", &config.cluster_secret_file);
         }
@@ -89,7 +90,7 @@ impl Preflight {
             config.pending_users_file.as_deref().and_then(|file| problems.record(pending_users::read(file)));
         pending_users::add_to(&mut bootstrap_users, pending.unwrap_or_default());
         problems.0.extend(port_conflicts(config));
-        let token_keys = Arc::new(problems.record(JwksCache::load(config)).unwrap_or_default());
+        let oauth_keys = Arc::new(problems.record(JwksCache::load(config)).unwrap_or_default());
         let per_ip = problems.record(PerIpLimits::new(config)).flatten().map(Arc::new);
         let bucket = config.remote_url.as_deref().and_then(|url| {
             let (endpoint, region) = (config.remote_endpoint.as_deref(), config.remote_region.as_deref());
@@ -121,10 +122,10 @@ impl Preflight {
                 io,
                 plan,
                 bootstrap_users,
-                token_keys,
+                oauth_keys,
                 bucket,
                 admin_token,
-                token_key,
+                delegation_token_key,
                 per_ip,
                 listener_tls,
                 warnings,

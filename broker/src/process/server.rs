@@ -60,10 +60,10 @@ pub fn run(
         mut io,
         plan,
         bootstrap_users,
-        token_keys,
+        oauth_keys,
         bucket,
         admin_token,
-        token_key,
+        delegation_token_key,
         per_ip,
         listener_tls,
         ..
@@ -112,7 +112,7 @@ pub fn run(
         ),
         budgets: Budgets::new(&config, count),
         listeners,
-        token_key,
+        delegation_token_key,
         bootstrap_users,
         admin_token,
         admin_address: admin_socket.address,
@@ -134,7 +134,7 @@ pub fn run(
         progress_signals: progress_signals.clone(),
         config,
     });
-    jwks::spawn_refresher(&broker, &token_keys)
+    jwks::spawn_refresher(&broker, &oauth_keys)
         .map_err(|error| Error::system("cannot start threads", error))?;
     let _watchdog = ShardWatchdog::start(progress_signals)
         .map_err(|error| Error::system("cannot start the shard watchdog", error))?;
@@ -166,7 +166,7 @@ pub fn run(
         ObjectBucket::start_threads(count.div_ceil(2))
             .map_err(|error| Error::system("cannot start the threads of tiered storage", error))?;
     }
-    let mut broker = Broker::start(broker, sockets, token_keys, bucket, membership, rejects_unenforced_acls)?;
+    let mut broker = Broker::start(broker, sockets, oauth_keys, bucket, membership, rejects_unenforced_acls)?;
     broker.wait_for(Phase::Starting)?;
     broker.enter(Phase::CommittingLayout)?;
     data_dirs::advance_generations(&broker.info.data_dirs)?;
@@ -261,7 +261,7 @@ impl Broker {
     fn start(
         info: Arc<BrokerInfo>,
         sockets: Sockets,
-        token_keys: Arc<JwksCache>,
+        oauth_keys: Arc<JwksCache>,
         bucket: Option<ObjectBucket>,
         membership: Option<LocalCluster>,
         rejects_unenforced_acls: bool,
@@ -305,7 +305,7 @@ impl Broker {
             let task = ShardTask {
                 mesh_builder,
                 info: info.clone(),
-                token_keys: Arc::clone(&token_keys),
+                oauth_keys: Arc::clone(&oauth_keys),
                 bucket: bucket.clone().map(|bucket| Box::new(bucket) as _),
                 client_metrics: Arc::clone(&client_metrics),
                 http: Arc::clone(&http),

@@ -128,7 +128,7 @@ impl ControllerConfig {
             }),
             internal_topics: internal_topics(config),
             token_expiry_interval: info
-                .token_key
+                .delegation_token_key
                 .is_some()
                 .then(|| Duration::from_millis(config.delegation_token_expiry_check_interval_ms)),
             bootstrap_users: info.bootstrap_users.clone(),

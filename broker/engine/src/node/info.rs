@@ -75,7 +75,7 @@ pub struct BrokerInfo {
     /// The token that the admin port requires, if configured.
     pub admin_token: Option<Secret>,
     /// The secret key for delegation tokens, if they are enabled.
-    pub token_key: Option<Secret>,
+    pub delegation_token_key: Option<Secret>,
     /// The users to create in a cluster that has none.
     pub bootstrap_users: Vec<UserLine>,
     /// The settings for links to other nodes; `None` on a standalone node.

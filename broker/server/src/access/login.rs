@@ -384,13 +384,13 @@ pub(super) fn bearer_login(
 ) -> impl Future<Output = Result<Bearer, String>> + use<> {
     let task =
         bearer::parse(message).map_err(|error| error.to_string()).and_then(|(token, authorization_id)| {
-            let keys = shard.token_keys.get().ok_or("OAuth tokens are no longer accepted")?;
+            let keys = shard.oauth_keys.get().ok_or("OAuth tokens are no longer accepted")?;
             let (token, authorization_id) = (token.to_owned(), authorization_id.to_owned());
-            let token_keys = Arc::clone(&shard.token_keys);
+            let oauth_keys = Arc::clone(&shard.oauth_keys);
             Ok(shard.background.run(move || {
                 let bearer = keys.check(&token, wall_clock_ms().0 / 1000).map_err(|error| {
                     if error == BearerError::UnknownKey {
-                        token_keys.on_unknown_key();
+                        oauth_keys.on_unknown_key();
                     }
                     error.to_string()
                 })?;
@@ -413,7 +413,7 @@ fn lookup_delegation_token(
     let task = (|| {
         let first = ClientFirst::parse(message).ok().filter(|first| first.is_token)?;
         let mechanism = ScramMechanism::from_name(mechanism)?;
-        let key = shard.broker.token_key.clone()?;
+        let key = shard.broker.delegation_token_key.clone()?;
         let image = shard.image();
         let token = image.security().tokens.get(&first.user)?;
         if token.has_expired(wall_clock_ms().0) {

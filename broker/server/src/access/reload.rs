@@ -66,7 +66,7 @@ pub async fn reload_on_change(shard: Rc<Shard>, loaded: Vec<Option<ListenerTls>>
     }
     while !shard.is_closing.get() {
         runtime::sleep(CHECK_INTERVAL).await;
-        let (info, keys) = (Arc::clone(&shard.broker), Arc::clone(&shard.token_keys));
+        let (info, keys) = (Arc::clone(&shard.broker), Arc::clone(&shard.oauth_keys));
         let (reloaded, errors);
         // Reading the files would block the shard.
         ((reloaded, errors), watched) =

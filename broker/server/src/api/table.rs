@@ -29,8 +29,8 @@ macro_rules! supported_apis {
             handled_by: HandledBy::$node,
             permissions: &[$(RequiredPermission { operation: Operation::$operation, resource_type: ResourceType::$resource }),*],
             is_stable: {
-                let marks: &[&str] = &[$(stringify!($unstable))?];
-                marks.is_empty()
+                let unstable_flags: &[&str] = &[$(stringify!($unstable))?];
+                unstable_flags.is_empty()
             },
             handler: handler!($subject::$module),
         }),*];

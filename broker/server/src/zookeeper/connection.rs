@@ -218,7 +218,7 @@ async fn receive_loop(
                     id,
                     peer,
                     connection,
-                    find_tree(shard, &frames[LENGTH_BYTES..]).await?,
+                    connect_to_tree(shard, &frames[LENGTH_BYTES..]).await?,
                 ));
                 filter.connect(split_frame(&mut frames), client.certificate().as_deref(), is_private);
                 count -= 1;
@@ -265,7 +265,7 @@ fn complete_frames(buffer: &[u8], bytes_max: u32) -> Result<CompleteFrames, Clos
 
 /// Connects a new client to the tree. Waits at most a third of the session timeout, after which the client
 /// tries another server.
-async fn find_tree(shard: &Rc<Shard>, connect_request: &[u8]) -> Result<Upstream, CloseReason> {
+async fn connect_to_tree(shard: &Rc<Shard>, connect_request: &[u8]) -> Result<Upstream, CloseReason> {
     let requested_ms =
         ConnectRequest::read(&mut Reader::new(connect_request)).map_or(0, |request| request.timeout_ms);
     let granted_ms = negotiated_timeout_ms(shard, requested_ms);

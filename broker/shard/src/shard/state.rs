@@ -45,7 +45,7 @@ pub struct Shard {
     /// Requests to the controller, and other work off the record path.
     pub control: &'static dyn ControlPlane,
     /// The keys that verify OAUTHBEARER tokens, shared by all shards.
-    pub token_keys: Arc<JwksCache>,
+    pub oauth_keys: Arc<JwksCache>,
     /// Receives the metrics that clients push; shared by all shards.
     pub client_metrics: Arc<Collector>,
     /// The interface to the HTTP layer; shared by all shards.

@@ -89,11 +89,11 @@ fn sizes(shard: &Shard, selection: &Selection) -> Vec<(usize, String, DescribeLo
         add(shard.directory(), bytes, lag, false);
         if let Some((target, copied)) = shard.moves.progress(&id) {
             // Files are copied, not records, so the lag of a copy is an estimate.
-            let missing = bytes.saturating_sub(copied) as f64 / bytes.max(1) as f64;
+            let uncopied_ratio = bytes.saturating_sub(copied) as f64 / bytes.max(1) as f64;
             add(
                 target,
                 copied,
-                (offset_lag(offsets.log_end_offset, offsets.log_start_offset) as f64 * missing) as i64,
+                (offset_lag(offsets.log_end_offset, offsets.log_start_offset) as f64 * uncopied_ratio) as i64,
                 true,
             );
         }

@@ -53,14 +53,14 @@ pub(crate) async fn handle(call: Call) -> HandlerResult {
         }
         false => None,
     };
-    let strays: usize = match requests_status(&request, STRAY_PARTITIONS_CONFIG) {
+    let stray_count: usize = match requests_status(&request, STRAY_PARTITIONS_CONFIG) {
         true => {
             let count = |shard: &Rc<Shard>| Rc::clone(shard).stray_partitions();
             call.shard.mesh.call_all(count).await.into_iter().sum()
         }
         false => 0,
     };
-    let tiered: usize = match requests_status(&request, TIERED_REPLICAS_CONFIG) {
+    let tiered_count: usize = match requests_status(&request, TIERED_REPLICAS_CONFIG) {
         true => {
             let count = |shard: &Rc<Shard>| Rc::clone(shard).tiered_replicas();
             call.shard.mesh.call_all(count).await.into_iter().sum()
@@ -79,8 +79,8 @@ pub(crate) async fn handle(call: Call) -> HandlerResult {
     };
     settings.extend(produce_rejection.map(kafka_names::produce_rejection));
     settings.extend(tiering_error.map(kafka_names::tiering_failure));
-    settings.extend((strays > 0).then(|| kafka_names::stray_partitions(strays)));
-    settings.extend((tiered > 0).then(|| kafka_names::tiered_replicas(tiered)));
+    settings.extend((stray_count > 0).then(|| kafka_names::stray_partitions(stray_count)));
+    settings.extend((tiered_count > 0).then(|| kafka_names::tiered_replicas(tiered_count)));
     let describer = ConfigDescriber {
         authorize: &|kind, name| authorize_configs(&call, Operation::DescribeConfigs, kind, name),
         image: &image,

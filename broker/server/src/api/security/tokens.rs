@@ -23,7 +23,7 @@ pub(crate) fn key(call: &Call) -> Result<&Secret, ErrorCode> {
     if !is_allowed(call) {
         return Err(ErrorCode::DELEGATION_TOKEN_REQUEST_NOT_ALLOWED);
     }
-    call.shard.broker.token_key.as_ref().ok_or(ErrorCode::DELEGATION_TOKEN_AUTH_DISABLED)
+    call.shard.broker.delegation_token_key.as_ref().ok_or(ErrorCode::DELEGATION_TOKEN_AUTH_DISABLED)
 }
 
 /// Parses a principal of a token request. Only the type `User` is valid.

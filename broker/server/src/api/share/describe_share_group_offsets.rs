@@ -50,7 +50,7 @@ async fn describe<'a>(call: &Call, group: &RequestGroup<'a>) -> Result<Vec<Topic
             .collect()
     };
     let states = coordinate::read(call, &group.group_id, summarize).await?;
-    let with_lag = match &group.topics {
+    let partitions_needing_lag = match &group.topics {
         _ if call.version == 0 => BTreeSet::new(),
         None => states.keys().copied().collect(),
         Some(requested) => {
@@ -64,7 +64,7 @@ async fn describe<'a>(call: &Call, group: &RequestGroup<'a>) -> Result<Vec<Topic
             ids.filter(|id| states.contains_key(id)).collect()
         }
     };
-    let end_offsets = lag::high_watermarks(&call.shard, with_lag).await;
+    let end_offsets = lag::high_watermarks(&call.shard, partitions_needing_lag).await;
     let image = call.shard.image();
     let topic = |topic_name: Cow<'a, str>, indexes: &[i32]| {
         let error = call.authorize(Operation::Describe, ResourceType::Topic, &topic_name).err();

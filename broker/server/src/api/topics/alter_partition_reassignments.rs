@@ -27,14 +27,18 @@ pub(crate) async fn handle(call: Call) -> HandlerResult {
             ..Default::default()
         });
     }
-    let may_change_factor = request.allow_replication_factor_change;
+    let allows_replication_factor_change = request.allow_replication_factor_change;
     let reassignments = request.topics.iter().flat_map(|topic| {
         topic.partitions.iter().map(|partition| {
             (topic.name.to_string(), PartitionId(partition.partition_index), reassignment(partition))
         })
     });
-    let outcomes =
-        controller::reassign_partitions(&call.shard, reassignments.collect(), may_change_factor).await;
+    let outcomes = controller::reassign_partitions(
+        &call.shard,
+        reassignments.collect(),
+        allows_replication_factor_change,
+    )
+    .await;
     let (error, mut outcomes) = match outcomes {
         Ok(outcomes) => (None, outcomes.into_iter()),
         Err(error) => (Some(error), Vec::new().into_iter()),
@@ -51,7 +55,7 @@ pub(crate) async fn handle(call: Call) -> HandlerResult {
     });
     let responses = if error.is_none() { responses.collect() } else { Vec::new() };
     call.respond(&AlterPartitionReassignmentsResponse {
-        allow_replication_factor_change: may_change_factor,
+        allow_replication_factor_change: allows_replication_factor_change,
         error_code: error.as_ref().map_or(0, |error| error.code().code()),
         error_message: error.map(|error| Cow::Owned(error.to_string())),
         responses,
