@@ -119,7 +119,7 @@ pub fn join(config: &mut Config, port: u16, chroot: &str) -> io::Result<Option<L
         voters.map(|member| QuorumVoter { id: member.id, address: member.address.clone() }).collect(),
     );
     if !this_member.is_voter {
-        config.process_roles = ProcessRoles::read("broker").expect("a role");
+        config.process_roles = ProcessRoles::read("broker").expect("broker is a valid role");
     }
     config.cluster_listen = Some(this_member.address.clone());
     config.cluster_secret_file = Some(cluster.shared_dir.join(SECRET));

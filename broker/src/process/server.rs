@@ -367,7 +367,7 @@ impl Broker {
     fn wait_for(&mut self, phase: Phase) -> Result<(), Error> {
         let mut pending_shards = self.info.shard_count();
         while pending_shards > 0 {
-            match self.events.recv().expect("the signal thread holds the other end") {
+            match self.events.recv().expect("the signal thread holds a sender") {
                 Event::PhaseCompleted(_, reached) => pending_shards -= usize::from(reached == phase),
                 Event::Failed(shard, reason) => return Err(Error::ShardStopped { shard: shard.0, reason }),
                 Event::DiskFailed(position, reason) => return Err(self.disk_failed(position, reason)),
@@ -446,7 +446,7 @@ impl Broker {
                     }
                 }
                 Err(mpsc::RecvTimeoutError::Disconnected) => {
-                    unreachable!("the signal thread holds the other end")
+                    unreachable!("the signal thread holds a sender")
                 }
             }
         }

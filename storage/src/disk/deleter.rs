@@ -35,7 +35,7 @@ pub(super) struct BackgroundDeleter(mpsc::Sender<(Instant, PathBuf)>);
 impl BackgroundDeleter {
     pub(crate) fn start() -> io::Result<Self> {
         let (sender, queue) = mpsc::channel::<(Instant, PathBuf)>();
-        thread::Builder::new().name("space-return".to_owned()).spawn(move || {
+        thread::Builder::new().name("file-deleter".to_owned()).spawn(move || {
             for (queued_at, path) in queue {
                 thread::sleep((queued_at + DELAY).saturating_duration_since(Instant::now()));
                 match remove(&path) {

@@ -200,7 +200,7 @@ fn scan_in_parallel(dirs: &[PathBuf], file: &str) -> DiskResult<Vec<DirScan>> {
         let scan =
             |dirs: &'_ [PathBuf]| dirs.iter().map(|dir| scan_dir(dir, file)).collect::<DiskResult<Vec<_>>>();
         let spawn = |dirs| {
-            let thread = std::thread::Builder::new().name("survey".to_owned());
+            let thread = std::thread::Builder::new().name("dir-scan".to_owned());
             // If no thread can be spawned, the current one scans these directories.
             thread.spawn_scoped(scope, move || scan(dirs)).map_err(|_| dirs)
         };
@@ -235,7 +235,7 @@ fn execute(operation: &FsOperation) -> DiskResult<()> {
 }
 
 fn scan_dir(dir: &Path, file: &str) -> DiskResult<DirScan> {
-    let fail = |source| DiskError::new("survey", dir, source);
+    let fail = |source| DiskError::new("scan directory", dir, source);
     let mut files = Vec::new();
     for entry in open_with_retry(|| std::fs::read_dir(dir)).map_err(fail)? {
         let entry = entry.map_err(fail)?;

@@ -56,7 +56,7 @@ impl RequestFilter {
     pub(crate) fn connect(&mut self, frame: Bytes, certificate: Option<&[u8]>, is_private: bool) {
         match certificate.map(login::certificate_identity) {
             Some(Some(identity)) => self.report_identity(identity),
-            Some(None) => return self.reject("the client certificate has expired"),
+            Some(None) => return self.reject("the client certificate is invalid or has expired"),
             None => {}
         }
         let registry = self.shard.broker.chroot_registry.as_ref().filter(|_| !is_private);
@@ -190,6 +190,6 @@ impl RequestFilter {
 
 /// Splits off the first frame, which must be complete.
 pub(super) fn split_frame(frames: &mut Bytes) -> Bytes {
-    let length = u32::from_be_bytes(*frames.first_chunk().expect("a whole frame"));
+    let length = u32::from_be_bytes(*frames.first_chunk().expect("the frame is complete"));
     frames.split_to(LENGTH_BYTES + length as usize)
 }

@@ -235,7 +235,7 @@ impl<D: Disk> PartitionLog<D> {
             let read = match read {
                 Ok(None) if !self.inner.state.borrow().allows_gap(remaining) => Err(self
                     .inner
-                    .corruption_error(&segment, segment.size, "its last records are absent")
+                    .corruption_error(&segment, segment.size, "its last records are missing")
                     .into()),
                 read => read,
             };

@@ -114,11 +114,11 @@ impl<'a, D: Disk> IntactBatches<'a, D> {
             return Ok(if is_complete {
                 ScanItem::End
             } else {
-                ScanItem::Damage(self.size, "its last records are absent")
+                ScanItem::Damage(self.size, "its last records are missing")
             });
         }
         let chunk = self.read_batches(self.position, throttle).await?;
-        let (mut at, mut damage_reason) = (0, "no record batch is readable here");
+        let (mut at, mut damage_reason) = (0, "no readable record batch");
         while let Ok(batch) = BatchView::parse(&chunk[at..]) {
             let previous_end = (!self.follows_damage).then_some(self.next_offset);
             if let Err(reason) = self.check(&batch, previous_end, &chunk[at + batch.size()..]) {
