@@ -82,7 +82,7 @@ pub struct ShardTask {
     pub connection_count: Arc<AtomicUsize>,
     /// The connection limits by client address.
     pub per_ip: Option<Arc<PerIpLimits>>,
-    /// Fails startup if the cluster has ACLs but no authorizer. The authorizer is off by default, and
+    /// Whether startup fails if the cluster has ACLs but no authorizer. The authorizer is off by default, and
     /// omitting the setting must not expose a secured cluster.
     pub rejects_unenforced_acls: bool,
     /// Runs in the background once the shard listens.

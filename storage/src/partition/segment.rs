@@ -41,8 +41,8 @@ pub struct SegmentMeta {
     /// Whether the file had another hard link, from a backup, when the store was opened. Such a file is never
     /// appended to.
     pub is_hard_linked: bool,
-    /// Whether the segment has a transaction index file. The file's contents are ignored for the active
-    /// segment.
+    /// Whether the segment has a transaction index, whose file is rebuilt if it is missing. The file's
+    /// contents are ignored for the active segment.
     pub has_txn_index: bool,
     /// The CRC-32C of the transaction index file, if known.
     pub txn_index_crc: Option<u32>,

@@ -146,7 +146,7 @@ pub(crate) struct LogFields {
     pub is_sealed: bool,
     /// Whether the directory and its metadata file exist.
     pub has_directory: bool,
-    /// Whether the log is in the shard's list of logs to flush.
+    /// Whether the log is in the shard's list of logs to flush, or in the current flush round.
     pub is_dirty: bool,
     pub waiters: WakeList,
     pub backlog: Backlog,

@@ -278,8 +278,8 @@ impl Reader {
         })
     }
 
-    /// Starts to download about `bytes` from the start of `blocks`, stopping at a block that is cached or
-    /// does not fit in memory. Returns false if nothing was requested.
+    /// Starts to download about `bytes` from the start of `blocks`, stopping at a block that is cached, is
+    /// already requested, or does not fit in memory. Returns false if nothing was requested.
     fn request(&self, object: ObjectId, blocks: &[Block], bytes: usize) -> bool {
         let mut cache = self.downloads.blocks.borrow_mut();
         let end = blocks[0].position + bytes as u64;

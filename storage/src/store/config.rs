@@ -70,7 +70,7 @@ pub enum CommitEvent<'a> {
 /// The configuration of one shard's store.
 #[derive(Clone)]
 pub struct StoreConfig {
-    /// The broker's data directory, common to all shards.
+    /// The data directory that holds this shard. Other shards may share it.
     pub data_dir: PathBuf,
     /// The index of this shard.
     pub shard: u32,

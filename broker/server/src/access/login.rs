@@ -114,8 +114,8 @@ pub fn record_auth_failure(shard: &Shard, connection: &Connection, mechanism: &s
     shard.metrics.failed_authentications.increment();
 }
 
-/// Returns the session of a connection, or `None` if it is unauthenticated. Without SASL, the first call
-/// creates the session.
+/// Returns the session of a connection, or `None` if it is unauthenticated or its certificate maps to no
+/// valid principal. Without SASL, the first call creates the session.
 pub fn session(shard: &Shard, connection: &Connection) -> Option<Arc<Session>> {
     let mut login = connection.auth_state.borrow_mut();
     if let Some(session) = &login.session {

@@ -36,7 +36,7 @@ pub(crate) const SALVAGED_SUFFIX: &str = "salvaged";
 pub(crate) const DAMAGED_SUFFIX: &str = ".damaged";
 pub(crate) const LOST_SUFFIX: &str = ".lost";
 /// A repair that keeps failing quarantines the same file on each attempt. Beyond this many versions, a file
-/// that already has a second name gets no further one.
+/// that already has another hard link is not linked again.
 const REPEATED_LINKS_MAX: u64 = 256;
 
 /// Whether a file holds batches salvaged from the journal.
@@ -50,8 +50,8 @@ fn with_suffix(path: &Path, suffix: &str) -> PathBuf {
     name.into()
 }
 
-/// Reads a part of a `*.lost` file block by block, with zeros in place of unreadable blocks. Fails if no block
-/// is readable, because that may be a temporary failure of the whole device.
+/// Reads a part of a `*.lost` file block by block, with zeros in place of unreadable blocks. Fails if no
+/// block is readable, because that may be a temporary failure of the whole device.
 pub(crate) async fn read_around_bad_blocks<D: Disk>(
     file: &SegmentReader<D>,
     position: u64,

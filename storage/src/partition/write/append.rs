@@ -155,7 +155,8 @@ impl<D: Disk> PartitionLog<D> {
     }
 }
 
-/// The batch's role for its producer, or `None` if it has no producer id.
+/// The batch's role for its producer, or `None` if it has no producer id, or is a control batch without a
+/// transaction marker.
 fn batch_kind(batch: &[u8], validated: &ValidatedBatch) -> Option<BatchKind> {
     if !validated.has_producer_id() {
         return None;

@@ -69,9 +69,9 @@ pub async fn remove_deleted_partitions<D: Disk>(
 }
 
 impl<D: Disk> Shared<D> {
-    /// Frees the name of a directory for partition `id`, if a deleted or unknown topic has it or its topic id
-    /// cannot be read. Fails if another existing topic has it. Returns whether the directory exists and
-    /// belongs to `id`.
+    /// Makes `directory` available to partition `id`. Removes it if it belongs to a deleted topic, and moves
+    /// it to `strays/` if its topic is unknown or it has data without a readable topic id. Fails if it
+    /// belongs to another existing topic. Returns whether the directory exists and belongs to `id`.
     pub(crate) async fn claim_directory_name(
         &self,
         directory: &Path,

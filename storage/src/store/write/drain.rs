@@ -137,7 +137,7 @@ impl<D: Disk> Shared<D> {
 
     /// Whether the disk has space to drain `file`. A copy takes extra space until its retained file is
     /// deleted. The copy may use the `low_space_bytes` reserve, and so cause producers to be rejected, only
-    /// if most of the file is no longer needed, the file is overdue, or producers are already rejected.
+    /// if most of the file's bytes belong to no span, the file is overdue, or producers are already rejected.
     fn has_space_to_drain(&self, file: &FileUsage) -> bool {
         let reserve = self.config.low_space_bytes;
         let may_use_reserve = file.is_mostly_dead()

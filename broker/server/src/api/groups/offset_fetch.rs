@@ -1,8 +1,8 @@
 //! OffsetFetch (key 9): the committed offsets of a group, or of several groups from version 8 on.
 //!
-//! Partitions without a committed offset get -1 and no error, whether they exist or not.
-//! Source: KIP-709 (several groups), KIP-447 (stable offsets), `KafkaApis.handleOffsetFetchRequest`,
-//! `OffsetFetchResponse`.
+//! Partitions without a committed offset get -1 and no error, whether they exist or not, unless the topic id
+//! is unknown or the topic is unauthorized. Source: KIP-709 (several groups), KIP-447 (stable offsets),
+//! `KafkaApis.handleOffsetFetchRequest`, `OffsetFetchResponse`.
 
 use coord::group::GroupCoordinator;
 use coord::security::{Operation, ResourceType};
