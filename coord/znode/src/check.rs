@@ -33,13 +33,13 @@ impl ZnodeCoordinator {
             assert!(path::is_valid(path), "{path:?} is not a valid path");
             assert!(!state.acl.is_empty(), "{path} has an empty ACL");
             assert!(
-                state.created <= state.modified && state.modified.max(node.child_stats().pzxid) <= last_zxid,
+                state.czxid <= state.mzxid && state.mzxid.max(node.child_stats().pzxid) <= last_zxid,
                 "the zxids of {path} are out of order or beyond {last_zxid}: {:?}",
                 node.stat()
             );
             match state.lifetime {
                 Lifetime::Persistent => {}
-                Lifetime::Session(id) => {
+                Lifetime::Ephemeral(id) => {
                     assert_eq!(node.child_count(), 0, "children of the ephemeral node {path}");
                     ephemeral.entry(id).or_default().insert(path.to_owned());
                 }
@@ -85,7 +85,7 @@ impl ZnodeCoordinator {
         }
         let watching = self.watches.by_connection().map(|(connection, _)| connection);
         for connection in watching.chain(self.connecting.keys().copied()) {
-            assert!(self.clients.contains_key(&connection), "{connection:?} is closed and still referred to");
+            assert!(self.clients.contains_key(&connection), "{connection:?} is closed but still referenced");
         }
         let staged: usize = self.sessions.values().map(|session| staged_bytes(&session.staged)).sum();
         assert_eq!(self.staged_bytes, staged, "bytes of staged topic configs");

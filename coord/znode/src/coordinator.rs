@@ -122,7 +122,7 @@ pub struct ZnodeCoordinator {
     /// The stored key from which session passwords are derived; `None` before the first session.
     pub(super) secret: Option<[u8; SECRET_BYTES]>,
     /// Replaces `secret` when a session opens while no other exists.
-    pub(super) spare_secret: [u8; SECRET_BYTES],
+    pub(super) next_secret: [u8; SECRET_BYTES],
     pub(super) sessions: BTreeMap<i64, Session>,
     pub(super) clients: BTreeMap<ConnectionId, Client>,
     pub(super) received: u64,
@@ -132,7 +132,7 @@ pub struct ZnodeCoordinator {
     pub(super) outbox: Outbox,
     pub(super) pending: Vec<PendingResponse>,
     /// A session to attach to its connection once the decision's records are replayed.
-    pub(super) opened: Option<(i64, ConnectionId)>,
+    pub(super) session_to_attach: Option<(i64, ConnectionId)>,
     /// Connections that await their connect response, each with the zxid that it depends on. Clients send no
     /// pings until then.
     pub(super) connecting: BTreeMap<ConnectionId, i64>,
@@ -165,12 +165,12 @@ impl ZnodeCoordinator {
         let mut built_in = |acl: &AclList, data: Option<&[u8]>| NodeState {
             data: data.map(Rc::from),
             acl: acls.intern(acl),
-            created: 0,
-            modified: 0,
-            created_ms: 0,
-            modified_ms: 0,
+            czxid: 0,
+            mzxid: 0,
+            ctime: 0,
+            mtime: 0,
             version: 0,
-            acl_version: 0,
+            aversion: 0,
             lifetime: Lifetime::Persistent,
         };
         let mut tree = Tree::new(&built_in(&open, Some(b"")));
@@ -178,8 +178,8 @@ impl ZnodeCoordinator {
             tree.put(path, &built_in(&open, Some(b"")));
         }
         tree.put(path::CONFIG, &built_in(&readable, Some(b"")));
-        let mut view = View::new(settings.shows_kafka, &settings.kafka_chroot);
-        view.set_protected(settings.protects_kafka);
+        let mut view = View::new(settings.exposes_kafka_metadata, &settings.kafka_chroot);
+        view.set_protected(settings.restricts_kafka_metadata);
         ZnodeCoordinator {
             quotas: Quotas::new(settings.enforces_quotas),
             view,
@@ -191,7 +191,7 @@ impl ZnodeCoordinator {
             identity_bytes: 0,
             reserve: Reserve::default(),
             secret: None,
-            spare_secret: secret,
+            next_secret: secret,
             sessions: BTreeMap::new(),
             clients: BTreeMap::new(),
             received: 0,
@@ -199,7 +199,7 @@ impl ZnodeCoordinator {
             watches: Watches::default(),
             outbox: Outbox::default(),
             pending: Vec::new(),
-            opened: None,
+            session_to_attach: None,
             connecting: BTreeMap::new(),
             timers: Timers::default(),
             expirable: BTreeSet::new(),
@@ -221,7 +221,7 @@ impl ZnodeCoordinator {
 
     /// Sets whether the cluster currently enforces Kafka ACLs. Call it before each decision.
     pub fn set_acls_enforced(&mut self, are_enforced: bool) {
-        self.view.set_protected(are_enforced || self.settings.protects_kafka);
+        self.view.set_protected(are_enforced || self.settings.restricts_kafka_metadata);
     }
 
     /// Begins a transaction. Its zxid is one more than the offset of its first record, so it is never used
@@ -252,7 +252,7 @@ impl ZnodeCoordinator {
     /// Attaches a newly opened or resumed session to its connection, and moves the pending responses to the
     /// outbox. Call it after each decision, once its records are replayed.
     pub fn flush_responses(&mut self) {
-        if let Some((id, connection)) = self.opened.take()
+        if let Some((id, connection)) = self.session_to_attach.take()
             && let Some(session) = self.sessions.get_mut(&id)
         {
             session.connection = Some(connection);
@@ -430,10 +430,10 @@ impl ZnodeCoordinator {
             (Some(previous), None) => self.fire_watches(path, EventKind::Deleted, zxid, &previous.acl),
             (None, Some(state)) => self.fire_watches(path, EventKind::Created, zxid, &state.acl),
             (Some(previous), Some(state)) => {
-                if state.modified != zxid || !Rc::ptr_eq(&previous.acl, &state.acl) {
+                if state.mzxid != zxid || !Rc::ptr_eq(&previous.acl, &state.acl) {
                     self.acl_zxid = zxid;
                 }
-                if state.modified == zxid {
+                if state.mzxid == zxid {
                     self.fire_watches(path, EventKind::DataChanged, zxid, &state.acl);
                 }
             }
@@ -443,7 +443,7 @@ impl ZnodeCoordinator {
     fn add_to_index(&mut self, path: &Rc<str>, lifetime: Lifetime) {
         self.indexed_bytes += index_bytes(path, lifetime);
         match lifetime {
-            Lifetime::Session(id) => {
+            Lifetime::Ephemeral(id) => {
                 if let Some(session) = self.sessions.get_mut(&id) {
                     session.ephemeral.insert(Rc::clone(path));
                 }
@@ -461,7 +461,7 @@ impl ZnodeCoordinator {
     fn remove_from_index(&mut self, path: &str, lifetime: Lifetime) {
         self.indexed_bytes -= index_bytes(path, lifetime);
         match lifetime {
-            Lifetime::Session(id) => {
+            Lifetime::Ephemeral(id) => {
                 if let Some(session) = self.sessions.get_mut(&id) {
                     session.ephemeral.remove(path);
                 }
@@ -482,7 +482,7 @@ impl ZnodeCoordinator {
             if path::is_within(path, path::QUOTA) && node.child_count() == 0 {
                 limits.push(path.to_owned());
             }
-            if let Lifetime::Session(id) = node.state.lifetime {
+            if let Lifetime::Ephemeral(id) = node.state.lifetime {
                 ephemeral.push((id, Rc::from(path)));
             }
         });
@@ -617,7 +617,7 @@ impl Coordinator for ZnodeCoordinator {
 
     fn on_append_rejected(&mut self, output: Output, _code: KafkaError, now: Now) -> Output {
         self.advance_clock(now);
-        self.opened = None;
+        self.session_to_attach = None;
         // Clients treat this as a connection loss, and retry.
         for pending in std::mem::take(&mut self.pending) {
             self.close(pending.connection);

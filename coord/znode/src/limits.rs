@@ -10,13 +10,13 @@ const SESSION_BYTES: usize = 1 << 10;
 /// The lower bound of the session limit, regardless of memory.
 const SESSIONS_MIN: usize = 1_000;
 /// The size of identities that a connection may always add, regardless of the shared limit.
-const OWN_IDENTITY_BYTES: usize = 1 << 10;
+const GUARANTEED_IDENTITY_BYTES: usize = 1 << 10;
 /// The limit on the staged topic configs of all sessions.
 pub(super) const STAGED_BYTES_MAX: usize = 16 << 20;
 /// The lower bound of the limit on all queued responses and events.
 const QUEUED_BYTES_MIN: usize = 64 << 20;
 /// The size of responses and events that one connection may always have queued.
-const OWN_QUEUED_BYTES: usize = 64 << 10;
+const GUARANTEED_QUEUED_BYTES: usize = 64 << 10;
 /// The largest write that is accepted while disk space is low.
 const RESERVE_WRITE_BYTES_MAX: usize = 4 << 10;
 /// The size of a record in the log, including its share of the batch header but excluding path, data and ACL.
@@ -71,15 +71,15 @@ impl ZnodeCoordinator {
 
     /// Whether a connection may keep its `own_bytes` of identities, which `identity_bytes` already includes.
     pub(super) fn has_capacity_for_identities(&self, own_bytes: usize) -> bool {
-        own_bytes <= OWN_IDENTITY_BYTES || self.identity_bytes <= self.settings.memory_bytes
+        own_bytes <= GUARANTEED_IDENTITY_BYTES || self.identity_bytes <= self.settings.memory_bytes
     }
 
-    /// Closes a connection that exceeds `OWN_QUEUED_BYTES` while the outbox is over its limit. Its queued
-    /// frames are discarded: a later response would hide the lost events from the client, which otherwise
-    /// recovers them when it restores its watches.
+    /// Closes a connection that exceeds `GUARANTEED_QUEUED_BYTES` while the outbox is over its limit. Its
+    /// queued frames are discarded: a later response would hide the lost events from the client, which
+    /// otherwise recovers them when it restores its watches.
     pub(super) fn close_if_backlogged(&mut self, connection: ConnectionId) {
         if self.outbox.bytes() > QUEUED_BYTES_MIN.max(self.settings.memory_bytes)
-            && self.outbox.bytes_for(connection) > OWN_QUEUED_BYTES
+            && self.outbox.bytes_for(connection) > GUARANTEED_QUEUED_BYTES
         {
             self.pending.retain(|pending| pending.connection != connection);
             self.outbox.remove_connection(connection);

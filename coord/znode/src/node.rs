@@ -10,8 +10,8 @@ pub enum Lifetime {
     /// Exists until it is deleted.
     #[default]
     Persistent,
-    /// Ephemeral: deleted when the session with this id ends.
-    Session(i64),
+    /// Deleted when the session with this id ends.
+    Ephemeral(i64),
     /// Deleted after its last child has been deleted.
     Container,
     /// Deleted when it has no children and has been unmodified for this many milliseconds.
@@ -28,17 +28,17 @@ pub struct NodeState<Data = Rc<[u8]>> {
     pub data: Option<Data>,
     pub acl: AclList,
     /// The zxid of the node's creation.
-    pub created: i64,
+    pub czxid: i64,
     /// The zxid of the last data change.
-    pub modified: i64,
+    pub mzxid: i64,
     /// The creation time, in milliseconds since the Unix epoch.
-    pub created_ms: i64,
+    pub ctime: i64,
     /// The time of the last data change, in milliseconds since the Unix epoch.
-    pub modified_ms: i64,
+    pub mtime: i64,
     /// The number of data changes.
     pub version: i32,
     /// The number of ACL changes.
-    pub acl_version: i32,
+    pub aversion: i32,
     pub lifetime: Lifetime,
 }
 
@@ -54,10 +54,9 @@ pub struct ChildStats {
 impl<Data: AsRef<[u8]>> NodeState<Data> {
     /// Returns a copy with the data replaced.
     pub fn with_data<Other>(&self, data: Option<Other>) -> NodeState<Other> {
-        let NodeState { created, modified, created_ms, modified_ms, version, acl_version, lifetime, .. } =
-            *self;
+        let NodeState { czxid, mzxid, ctime, mtime, version, aversion, lifetime, .. } = *self;
         let acl = Rc::clone(&self.acl);
-        NodeState { data, acl, created, modified, created_ms, modified_ms, version, acl_version, lifetime }
+        NodeState { data, acl, czxid, mzxid, ctime, mtime, version, aversion, lifetime }
     }
 
     /// Returns a copy that borrows the data.
@@ -69,21 +68,21 @@ impl<Data: AsRef<[u8]>> NodeState<Data> {
     pub fn stat(&self, child_stats: ChildStats, children: usize) -> Stat {
         let children = i32::try_from(children).unwrap_or(i32::MAX);
         Stat {
-            czxid: self.created,
-            mzxid: self.modified,
-            ctime: self.created_ms,
-            mtime: self.modified_ms,
+            czxid: self.czxid,
+            mzxid: self.mzxid,
+            ctime: self.ctime,
+            mtime: self.mtime,
             version: self.version,
             // Creations plus deletions, derived from the creations as in ZooKeeper.
             cversion: child_stats.creations.wrapping_mul(2).wrapping_sub(children),
-            aversion: self.acl_version,
+            aversion: self.aversion,
             ephemeral_owner: match self.lifetime {
-                Lifetime::Session(id) => id,
+                Lifetime::Ephemeral(id) => id,
                 Lifetime::Persistent | Lifetime::Container | Lifetime::TimeToLive(_) => 0,
             },
             data_length: i32::try_from(self.data_bytes()).unwrap_or(i32::MAX),
             num_children: children,
-            pzxid: child_stats.pzxid.max(self.created),
+            pzxid: child_stats.pzxid.max(self.czxid),
         }
     }
 

@@ -27,18 +27,18 @@ impl PackedNode {
     pub(crate) fn new(name: &str, state: &NodeState, scratch: &mut Vec<u8>) -> Self {
         let (kind, lifetime_value) = match state.lifetime {
             Lifetime::Persistent => (0, 0),
-            Lifetime::Session(id) => (1, id),
+            Lifetime::Ephemeral(id) => (1, id),
             Lifetime::Container => (2, 0),
             Lifetime::TimeToLive(ms) => (3, ms),
         };
         let numbers = [
             state.data.is_some().into(),
-            state.created,
-            state.modified.wrapping_sub(state.created),
-            state.created_ms,
-            state.modified_ms.wrapping_sub(state.created_ms),
+            state.czxid,
+            state.mzxid.wrapping_sub(state.czxid),
+            state.ctime,
+            state.mtime.wrapping_sub(state.ctime),
             state.version.into(),
-            state.acl_version.into(),
+            state.aversion.into(),
             kind,
             lifetime_value,
         ];
@@ -56,29 +56,20 @@ impl PackedNode {
 
     pub(crate) fn state(&self) -> NodeState<&[u8]> {
         let mut rest = Decoder::new(self.split().1);
-        let [
-            has_data,
-            created,
-            modified_delta,
-            created_ms,
-            modified_delta_ms,
-            version,
-            acl_version,
-            kind,
-            lifetime_value,
-        ] = std::array::from_fn(|_| rest.varlong().expect(VALID_ENCODING));
+        let [has_data, czxid, mzxid_delta, ctime, mtime_delta, version, aversion, kind, lifetime_value] =
+            std::array::from_fn(|_| rest.varlong().expect(VALID_ENCODING));
         NodeState {
             data: (has_data != 0).then(|| rest.rest()),
             acl: Rc::clone(&self.acl),
-            created,
-            modified: created.wrapping_add(modified_delta),
-            created_ms,
-            modified_ms: created_ms.wrapping_add(modified_delta_ms),
+            czxid,
+            mzxid: czxid.wrapping_add(mzxid_delta),
+            ctime,
+            mtime: ctime.wrapping_add(mtime_delta),
             version: version as i32,
-            acl_version: acl_version as i32,
+            aversion: aversion as i32,
             lifetime: match kind {
                 0 => Lifetime::Persistent,
-                1 => Lifetime::Session(lifetime_value),
+                1 => Lifetime::Ephemeral(lifetime_value),
                 2 => Lifetime::Container,
                 _ => Lifetime::TimeToLive(lifetime_value),
             },
@@ -138,15 +129,15 @@ mod tests {
         fn a_packed_node_round_trips(
             name in ".{0,100}",
             data in any::<Option<Vec<u8>>>(),
-            [created, modified, created_ms, modified_ms, number] in any::<[i64; 5]>(),
-            [version, acl_version] in any::<[i32; 2]>(),
+            [czxid, mzxid, ctime, mtime, number] in any::<[i64; 5]>(),
+            [version, aversion] in any::<[i32; 2]>(),
             kind in 0..4usize,
         ) {
             use Lifetime::*;
-            let lifetime = [Persistent, Session(number), Container, TimeToLive(number)][kind];
+            let lifetime = [Persistent, Ephemeral(number), Container, TimeToLive(number)][kind];
             let (data, acl) = (data.map(Rc::from), AclList::default());
             let state =
-                NodeState { data, acl, created, modified, created_ms, modified_ms, version, acl_version, lifetime };
+                NodeState { data, acl, czxid, mzxid, ctime, mtime, version, aversion, lifetime };
             let packed = PackedNode::new(&name, &state, &mut vec![7]);
             prop_assert_eq!((packed.name(), packed.state()), (&*name, state.borrowed()));
         }

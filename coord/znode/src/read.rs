@@ -47,7 +47,7 @@ impl<'a> ReadContext<'a> {
         }
         let nearest = path::ancestors(path).find_map(|ancestor| Some((ancestor, self.tree.get(ancestor)?)));
         let Some((ancestor, node)) = nearest else { return 0 };
-        let node_zxid = if ancestor == path { node.state.created.max(node.state.modified) } else { 0 };
+        let node_zxid = if ancestor == path { node.state.czxid.max(node.state.mzxid) } else { 0 };
         node_zxid.max(node.child_stats().pzxid)
     }
 
@@ -157,7 +157,7 @@ impl<'a> ReadContext<'a> {
         let node = self.tree.get(path).ok_or(ErrorCode::NO_NODE)?;
         let kind = match node.state.lifetime {
             Lifetime::Persistent => NodeKind::Persistent,
-            Lifetime::Session(_) => NodeKind::Ephemeral,
+            Lifetime::Ephemeral(_) => NodeKind::Ephemeral,
             Lifetime::Container => NodeKind::Container,
             Lifetime::TimeToLive(ms) => NodeKind::TimeToLive(ms),
         };

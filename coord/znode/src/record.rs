@@ -86,7 +86,7 @@ impl<'a> CoordinatorRecord<'a> for ZnodeRecord {
             NODE => ZnodeRecord::Node(key.string("path")?.into(), value.as_mut().map(read_node).transpose()?),
             CHILD_STATS => {
                 let stats = value.as_mut().map(|value| -> Result<_, RecordError> {
-                    Ok(ChildStats { pzxid: value.i64("changed")?, creations: value.i32("creations")? })
+                    Ok(ChildStats { pzxid: value.i64("pzxid")?, creations: value.i32("creations")? })
                 });
                 ZnodeRecord::ChildStats(key.string("path")?.into(), stats.transpose()?)
             }
@@ -157,15 +157,15 @@ fn write_node(value: &mut Writer, node: &NodeState) {
         value.string(&entry.scheme);
         value.string(&entry.id);
     }
-    value.i64(node.created);
-    value.i64(node.modified);
-    value.i64(node.created_ms);
-    value.i64(node.modified_ms);
+    value.i64(node.czxid);
+    value.i64(node.mzxid);
+    value.i64(node.ctime);
+    value.i64(node.mtime);
     value.i32(node.version);
-    value.i32(node.acl_version);
+    value.i32(node.aversion);
     let (kind, lifetime_value) = match node.lifetime {
         Lifetime::Persistent => (0, 0),
-        Lifetime::Session(id) => (1, id),
+        Lifetime::Ephemeral(id) => (1, id),
         Lifetime::Container => (2, 0),
         Lifetime::TimeToLive(ms) => (3, ms),
     };
@@ -187,15 +187,15 @@ fn read_node(value: &mut Reader<'_>) -> Result<NodeState, RecordError> {
     Ok(NodeState {
         data,
         acl,
-        created: value.i64("created")?,
-        modified: value.i64("modified")?,
-        created_ms: value.i64("created_ms")?,
-        modified_ms: value.i64("modified_ms")?,
+        czxid: value.i64("czxid")?,
+        mzxid: value.i64("mzxid")?,
+        ctime: value.i64("ctime")?,
+        mtime: value.i64("mtime")?,
         version: value.i32("version")?,
-        acl_version: value.i32("acl_version")?,
+        aversion: value.i32("aversion")?,
         lifetime: match (value.u8("lifetime")?, value.i64("lifetime")?) {
             (0, _) => Lifetime::Persistent,
-            (1, id) => Lifetime::Session(id),
+            (1, id) => Lifetime::Ephemeral(id),
             (2, _) => Lifetime::Container,
             (3, ms) => Lifetime::TimeToLive(ms),
             _ => return Err(RecordError::Invalid("lifetime")),
@@ -212,18 +212,18 @@ mod tests {
         let node = |data: Option<&[u8]>, lifetime| NodeState {
             data: data.map(Rc::from),
             acl: Rc::new(vec![Acl::OPEN]),
-            created: 1,
-            modified: 2,
-            created_ms: 3,
-            modified_ms: 4,
+            czxid: 1,
+            mzxid: 2,
+            ctime: 3,
+            mtime: 4,
             version: -5,
-            acl_version: 6,
+            aversion: 6,
             lifetime,
         };
         let records = [
             ZnodeRecord::Tree { secret: [7; SECRET_BYTES] },
             ZnodeRecord::Node("/a".into(), Some(node(None, Lifetime::Persistent))),
-            ZnodeRecord::Node("/a/ö".into(), Some(node(Some(b""), Lifetime::Session(i64::MIN)))),
+            ZnodeRecord::Node("/a/ö".into(), Some(node(Some(b""), Lifetime::Ephemeral(i64::MIN)))),
             ZnodeRecord::Node("/a".into(), Some(node(Some(b"\0x"), Lifetime::Container))),
             ZnodeRecord::Node("/a".into(), Some(node(None, Lifetime::TimeToLive(9)))),
             ZnodeRecord::Node("/a".into(), None),

@@ -202,7 +202,7 @@ impl ZnodeCoordinator {
         if let Some(ZnodeRecord::Node(_, Some(state))) = output.records.first()
             && let Some(client) = self.clients.get_mut(&connection)
         {
-            client.restored.record(copy, state.modified);
+            client.restored.record(copy, state.mzxid);
         }
         output
     }
@@ -372,20 +372,23 @@ impl ZnodeCoordinator {
     }
 
     /// Restores the watches of a previous connection, and immediately fires those that missed a change after
-    /// `since`.
-    fn set_watches(&mut self, connection: ConnectionId, since: i64, paths: &[Vec<&str>; 5]) {
+    /// `relative_zxid`.
+    fn set_watches(&mut self, connection: ConnectionId, relative_zxid: i64, paths: &[Vec<&str>; 5]) {
         use protocol::zookeeper::EventKind::{ChildrenChanged, Created, DataChanged, Deleted};
         let [data, exist, children, persistent, recursive] = paths;
-        let since =
-            if self.settings.planted.has(PlantedBug::MissedWatchEventsNotSent) { i64::MAX } else { since };
+        let relative_zxid = if self.settings.planted.has(PlantedBug::MissedWatchEventsNotSent) {
+            i64::MAX
+        } else {
+            relative_zxid
+        };
         // For each list, the kind of its watches and the event that one of them has missed.
         let lists: [(_, _, MissedEventFn); 5] = [
-            (data, watches::DATA, |stat, since| {
-                stat.map_or(Some(Deleted), |stat| (stat.mzxid > since).then_some(DataChanged))
+            (data, watches::DATA, |stat, relative_zxid| {
+                stat.map_or(Some(Deleted), |stat| (stat.mzxid > relative_zxid).then_some(DataChanged))
             }),
             (exist, watches::DATA, |stat, _| stat.map(|_| Created)),
-            (children, watches::CHILDREN, |stat, since| {
-                stat.map_or(Some(Deleted), |stat| (stat.pzxid > since).then_some(ChildrenChanged))
+            (children, watches::CHILDREN, |stat, relative_zxid| {
+                stat.map_or(Some(Deleted), |stat| (stat.pzxid > relative_zxid).then_some(ChildrenChanged))
             }),
             (persistent, watches::PERSISTENT, |_, _| None),
             (recursive, watches::RECURSIVE, |_, _| None),
@@ -398,7 +401,7 @@ impl ZnodeCoordinator {
                     continue;
                 }
                 let is_denied = self.read_context(connection).readable(path) == Err(ErrorCode::NO_AUTH);
-                match missed(read::stat(&self.tree, &self.view, path), since) {
+                match missed(read::stat(&self.tree, &self.view, path), relative_zxid) {
                     None => self.watch(path, connection, kinds),
                     Some(_) if is_denied => {}
                     Some(event) => self.send_missed_event(connection, path, event),
@@ -484,12 +487,15 @@ impl ZnodeCoordinator {
             }
             Request::WhoAmI => {
                 let name = |id: &'_ str| Cow::Owned(id.split(':').next().unwrap_or_default().to_owned());
-                let known = client.identities.as_slice().iter().map(|known| {
-                    let name =
-                        if known.scheme == "digest" { name(&known.id) } else { Cow::Borrowed(&*known.id) };
-                    (Cow::Borrowed(known.scheme), name)
+                let identities = client.identities.as_slice().iter().map(|identity| {
+                    let name = if identity.scheme == "digest" {
+                        name(&identity.id)
+                    } else {
+                        Cow::Borrowed(&*identity.id)
+                    };
+                    (Cow::Borrowed(identity.scheme), name)
                 });
-                (Ok(Reply::Identities(known.collect())), None)
+                (Ok(Reply::Identities(identities.collect())), None)
             }
             _ => unreachable!("not a read request"),
         };

@@ -40,9 +40,7 @@ impl RestoredNodes {
     }
 
     fn includes(&self, node: &NodeState<&[u8]>) -> bool {
-        self.nodes
-            .iter()
-            .any(|(_, zxid, acl_version)| (*zxid, *acl_version) == (node.modified, node.acl_version))
+        self.nodes.iter().any(|(_, zxid, aversion)| (*zxid, *aversion) == (node.mzxid, node.aversion))
     }
 }
 
@@ -77,7 +75,7 @@ pub(super) fn restore(
             check_permission(context, &parent, permission)?;
         }
         match parent.lifetime {
-            Lifetime::Session(_) => Err(ErrorCode::NO_CHILDREN_FOR_EPHEMERALS),
+            Lifetime::Ephemeral(_) => Err(ErrorCode::NO_CHILDREN_FOR_EPHEMERALS),
             _ => Ok(()),
         }
     };
@@ -87,7 +85,7 @@ pub(super) fn restore(
         Some(existing) => {
             check_permission(context, existing, permission::WRITE)?;
             check_permission(context, existing, permission::ADMIN)?;
-            if matches!(existing.lifetime, Lifetime::Session(_)) {
+            if matches!(existing.lifetime, Lifetime::Ephemeral(_)) {
                 return Err(ErrorCode::NODE_EXISTS);
             }
             if existing.lifetime != lifetime {
@@ -98,22 +96,22 @@ pub(super) fn restore(
     if context.is_full(draft) {
         return Err(ErrorCode::QUOTA_EXCEEDED);
     }
-    let (existing_bytes, created) =
-        (existing.as_ref().map(NodeState::data_bytes), existing.map(|node| node.created));
+    let (existing_bytes, existing_czxid) =
+        (existing.as_ref().map(NodeState::data_bytes), existing.map(|node| node.czxid));
     let added_bytes = copy.data.map_or(0, <[u8]>::len) as i64 - existing_bytes.unwrap_or(0) as i64;
-    context.quotas.charge(&mut draft.usage, copy.path, i64::from(created.is_none()), added_bytes)?;
+    context.quotas.charge(&mut draft.usage, copy.path, i64::from(existing_czxid.is_none()), added_bytes)?;
     let state = NodeState {
         data: copy.data.map(Rc::from),
         acl: Rc::new(acl),
-        created: created.unwrap_or(draft.zxid),
-        modified: draft.zxid,
-        created_ms: copy.created_ms,
-        modified_ms: copy.modified_ms,
+        czxid: existing_czxid.unwrap_or(draft.zxid),
+        mzxid: draft.zxid,
+        ctime: copy.created_ms,
+        mtime: copy.modified_ms,
         version: copy.version,
-        acl_version: copy.acl_version,
+        aversion: copy.acl_version,
         lifetime,
     };
-    match created {
+    match existing_czxid {
         Some(_) => draft.set(copy.path, state),
         None => draft.create_counting(copy.path, state, i32::from(!copy.is_counted)),
     }

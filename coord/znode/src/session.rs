@@ -100,7 +100,7 @@ impl ZnodeCoordinator {
         if let Some(client) = self.clients.get_mut(&connection) {
             client.seen_zxid = request.last_zxid_seen;
         }
-        let timeout_ms = self.settings.granted_timeout_ms(request.timeout_ms);
+        let timeout_ms = self.settings.negotiated_timeout_ms(request.timeout_ms);
         if request.session_id == 0 {
             return self.open_session(connection, timeout_ms, request.read_only);
         }
@@ -136,7 +136,7 @@ impl ZnodeCoordinator {
         let zxid = self.begin();
         let mut records = Vec::new();
         if self.secret.as_ref() != Some(self.secret()) {
-            records.push(ZnodeRecord::Tree { secret: self.spare_secret });
+            records.push(ZnodeRecord::Tree { secret: self.next_secret });
         }
         records.push(ZnodeRecord::Session(zxid, Some(timeout_ms)));
         self.attach_session(connection, zxid, timeout_ms, zxid, read_only);
@@ -165,7 +165,7 @@ impl ZnodeCoordinator {
         if let Some(client) = self.clients.get_mut(&connection) {
             client.session = Some(id);
         }
-        self.opened = Some((id, connection));
+        self.session_to_attach = Some((id, connection));
         if depends_on > self.outbox.committed() {
             self.connecting.insert(connection, depends_on);
         }
@@ -181,7 +181,7 @@ impl ZnodeCoordinator {
     /// The secret for session passwords. The stored secret is replaced when no session depends on it, so that
     /// a leaked secret does not stay valid forever.
     fn secret(&self) -> &[u8; SECRET_BYTES] {
-        self.secret.as_ref().filter(|_| !self.sessions.is_empty()).unwrap_or(&self.spare_secret)
+        self.secret.as_ref().filter(|_| !self.sessions.is_empty()).unwrap_or(&self.next_secret)
     }
 
     /// Responds that the session has expired. That is final for the client, so leadership is confirmed first.
@@ -237,7 +237,7 @@ impl ZnodeCoordinator {
         let Some(session) = self.sessions.get(&id) else { return Output::default() };
         let mut draft = Draft::new(&self.tree, zxid, self.now.wall.0);
         let is_owned = |path: &&Rc<str>| {
-            self.tree.get(path).is_some_and(|node| node.state.lifetime == Lifetime::Session(id))
+            self.tree.get(path).is_some_and(|node| node.state.lifetime == Lifetime::Ephemeral(id))
         };
         let is_complete = delete_batch(&mut draft, session.ephemeral.iter().filter(is_owned));
         let mut records = draft.records;
@@ -259,11 +259,11 @@ impl ZnodeCoordinator {
             let childless = self
                 .tree
                 .get(path)
-                .filter(|node| node.child_count() == 0 && !restored.contains(&node.state.modified));
+                .filter(|node| node.child_count() == 0 && !restored.contains(&node.state.mzxid));
             childless.is_some_and(|node| match node.state.lifetime {
                 Lifetime::Container => node.child_stats().creations != 0,
-                Lifetime::TimeToLive(ms) => now_ms.saturating_sub(node.state.modified_ms) > ms,
-                Lifetime::Persistent | Lifetime::Session(_) => false,
+                Lifetime::TimeToLive(ms) => now_ms.saturating_sub(node.state.mtime) > ms,
+                Lifetime::Persistent | Lifetime::Ephemeral(_) => false,
             })
         };
         let mut draft = Draft::new(&self.tree, zxid, self.now.wall.0);

@@ -15,11 +15,11 @@ pub struct ZnodeSettings {
     /// Whether writes that exceed a hard quota are rejected.
     pub enforces_quotas: bool,
     /// Whether the cluster's metadata is exposed as virtual znodes.
-    pub shows_kafka: bool,
+    pub exposes_kafka_metadata: bool,
     /// The parent path of the virtual znodes; empty for the root.
     pub kafka_chroot: String,
     /// Whether only super users may read and write the virtual znodes.
-    pub protects_kafka: bool,
+    pub restricts_kafka_metadata: bool,
     /// The bytes that clients may write during each period of low disk space.
     pub reserve_bytes: usize,
     /// The planted bug, if any, for verifying that tests detect it.
@@ -34,9 +34,9 @@ impl Default for ZnodeSettings {
             super_digest: None,
             super_users: Vec::new(),
             enforces_quotas: false,
-            shows_kafka: true,
+            exposes_kafka_metadata: true,
             kafka_chroot: String::new(),
-            protects_kafka: false,
+            restricts_kafka_metadata: false,
             reserve_bytes: 64 << 20,
             planted: Planted::default(),
         }
@@ -44,8 +44,8 @@ impl Default for ZnodeSettings {
 }
 
 impl ZnodeSettings {
-    /// The negotiated session timeout.
-    pub fn granted_timeout_ms(&self, requested_ms: i32) -> i32 {
+    /// The requested session timeout, clamped to the allowed range.
+    pub fn negotiated_timeout_ms(&self, requested_ms: i32) -> i32 {
         requested_ms.clamp(self.tick_ms.saturating_mul(2), self.tick_ms.saturating_mul(20))
     }
 }

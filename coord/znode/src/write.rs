@@ -57,15 +57,18 @@ pub fn apply<'a>(
     if draft.acl_bytes > ACL_BYTES_MAX {
         return Err(ErrorCode::QUOTA_EXCEEDED);
     }
-    let is_virtual = context.view.is_shared(op.path()) && draft.node(op.path()).is_none();
+    let is_shared_and_not_stored = context.view.is_shared(op.path()) && draft.node(op.path()).is_none();
     match op {
         Op::Create { flags, .. }
-            if is_virtual && !CreateMode::from_flags(*flags).is_some_and(CreateMode::is_sequential) =>
+            if is_shared_and_not_stored
+                && !CreateMode::from_flags(*flags).is_some_and(CreateMode::is_sequential) =>
         {
             Err(ErrorCode::NODE_EXISTS)
         }
-        Op::Delete { .. } if is_virtual => Err(ErrorCode::NOT_EMPTY),
-        Op::Check { version, .. } if is_virtual => next_version(0, *version).map(|_| OpResult::Check),
+        Op::Delete { .. } if is_shared_and_not_stored => Err(ErrorCode::NOT_EMPTY),
+        Op::Check { version, .. } if is_shared_and_not_stored => {
+            next_version(0, *version).map(|_| OpResult::Check)
+        }
         Op::Create { kind, path, data, acl, flags, ttl_ms } => {
             let (path, stat) = create(draft, context, path, *data, acl, *flags, *ttl_ms)?;
             Ok(match *kind {
@@ -145,7 +148,7 @@ fn create(
         (CreateMode::TimeToLive { .. }, Some(ms @ 1..=TIME_TO_LIVE_MAX_MS)) => Lifetime::TimeToLive(ms),
         (CreateMode::TimeToLive { .. }, _) => return Err(ErrorCode::BAD_ARGUMENTS),
         (CreateMode::Persistent { .. }, _) => Lifetime::Persistent,
-        (CreateMode::Ephemeral { .. }, _) => Lifetime::Session(context.session),
+        (CreateMode::Ephemeral { .. }, _) => Lifetime::Ephemeral(context.session),
         (CreateMode::Container, _) => Lifetime::Container,
     };
     let (parent, _) = path::split(path).ok_or(match path {
@@ -156,7 +159,7 @@ fn create(
     store_shared(draft, context, parent)?;
     let parent_node = find(draft, parent)?;
     check_permission(context, &parent_node, permission::CREATE)?;
-    let is_below_ephemeral = matches!(parent_node.lifetime, Lifetime::Session(_));
+    let is_below_ephemeral = matches!(parent_node.lifetime, Lifetime::Ephemeral(_));
     let mut path = path.to_owned();
     if mode.is_sequential() {
         let (child_stats, children) = draft.child_stats(parent);
@@ -183,12 +186,12 @@ fn create(
     let state = NodeState {
         data: data.map(Rc::from),
         acl: Rc::new(acl),
-        created: draft.zxid,
-        modified: draft.zxid,
-        created_ms: draft.now_ms,
-        modified_ms: draft.now_ms,
+        czxid: draft.zxid,
+        mzxid: draft.zxid,
+        ctime: draft.now_ms,
+        mtime: draft.now_ms,
         version: 0,
-        acl_version: 0,
+        aversion: 0,
         lifetime,
     };
     draft.create(&path, state);
@@ -231,8 +234,8 @@ fn set_data(
     context.quotas.charge(&mut draft.usage, path, 0, added_bytes)?;
     let state = NodeState {
         version: next_version(node.version, version)?,
-        modified: draft.zxid,
-        modified_ms: draft.now_ms,
+        mzxid: draft.zxid,
+        mtime: draft.now_ms,
         ..node
     };
     draft.set(path, state);
@@ -261,7 +264,7 @@ pub fn set_acl(
         return Err(ErrorCode::QUOTA_EXCEEDED);
     }
     let state = NodeState {
-        acl_version: next_version(node.acl_version, version)?,
+        aversion: next_version(node.aversion, version)?,
         acl: Rc::new(acl),
         ..node.with_data(node.data.map(Rc::from))
     };

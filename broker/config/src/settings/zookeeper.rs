@@ -153,7 +153,7 @@ pub fn znode_settings(config: &Config) -> ZnodeSettings {
         enforces_quotas: config.zookeeper_enforce_quota,
         super_users: config.zookeeper_super_users.0.iter().map(ToString::to_string).collect(),
         kafka_chroot: config.zookeeper_kafka_chroot.clone(),
-        shows_kafka: config.zookeeper_kafka,
+        exposes_kafka_metadata: config.zookeeper_kafka,
         ..ZnodeSettings::default()
     }
 }
@@ -163,9 +163,9 @@ pub fn tree_settings(config: &Config, memory_bytes: u64) -> ZnodeSettings {
     let settings = znode_settings(config);
     let share = usize::try_from(memory_bytes / MEMORY_DIVISOR).unwrap_or(usize::MAX);
     let memory_bytes = if config.zookeeper_memory.is_some() { settings.memory_bytes } else { share };
-    let protects_kafka = config.authorizer_config().is_some() || config.authenticates_clients();
+    let restricts_kafka_metadata = config.authorizer_config().is_some() || config.authenticates_clients();
     let reserve_bytes = (config.low_space_bytes.0 / RESERVE_DIVISOR).min(RESERVE_BYTES_MAX) as usize;
-    ZnodeSettings { memory_bytes, reserve_bytes, protects_kafka, ..settings }
+    ZnodeSettings { memory_bytes, reserve_bytes, restricts_kafka_metadata, ..settings }
 }
 
 #[cfg(test)]

@@ -273,8 +273,8 @@ async fn connect_to_tree(shard: &Rc<Shard>, connect_request: &[u8]) -> Result<Up
 }
 
 fn negotiated_timeout_ms(shard: &Shard, requested_ms: i32) -> u64 {
-    let granted =
-        broker_config::settings::zookeeper::znode_settings(shard.config()).granted_timeout_ms(requested_ms);
+    let granted = broker_config::settings::zookeeper::znode_settings(shard.config())
+        .negotiated_timeout_ms(requested_ms);
     u64::try_from(granted).unwrap_or(0)
 }
 

@@ -65,8 +65,8 @@ pub(crate) fn server_info(shard: &Shard, target: TargetServer) -> ServerInfo {
             ("dataLogDir", data_dir),
             ("tickTime", settings.tick_ms.to_string()),
             ("maxClientCnxns", config.zookeeper_max_connections_per_address.to_string()),
-            ("minSessionTimeout", settings.granted_timeout_ms(0).to_string()),
-            ("maxSessionTimeout", settings.granted_timeout_ms(i32::MAX).to_string()),
+            ("minSessionTimeout", settings.negotiated_timeout_ms(0).to_string()),
+            ("maxSessionTimeout", settings.negotiated_timeout_ms(i32::MAX).to_string()),
             ("serverId", config.node_id.to_string()),
         ],
         environment: vec![

@@ -40,18 +40,19 @@ pub fn broker(broker: &BrokerRegistration) -> String {
     value.to_string()
 }
 
-fn numbers(ids: &[BrokerId]) -> Vec<i32> {
+fn broker_ids(ids: &[BrokerId]) -> Vec<i32> {
     ids.iter().map(|id| id.0).collect()
 }
 
 /// `/brokers/topics/T`, version 3.
 pub fn topic(topic: &TopicImage) -> String {
-    let replicas =
-        |field: fn(&PartitionImage) -> &[BrokerId], with_empty: bool| -> BTreeMap<String, Vec<i32>> {
-            let partitions =
-                topic.indexed_partitions().map(|(index, image)| (index.0.to_string(), numbers(field(image))));
-            partitions.filter(|(_, ids)| with_empty || !ids.is_empty()).collect()
-        };
+    let replicas = |field: fn(&PartitionImage) -> &[BrokerId],
+                    with_empty: bool|
+     -> BTreeMap<String, Vec<i32>> {
+        let partitions =
+            topic.indexed_partitions().map(|(index, image)| (index.0.to_string(), broker_ids(field(image))));
+        partitions.filter(|(_, ids)| with_empty || !ids.is_empty()).collect()
+    };
     json!({
         "version": 3,
         "topic_id": uuid_text(topic.id),
@@ -69,7 +70,7 @@ pub fn partition(image: &PartitionImage) -> String {
         "controller_epoch": 1,
         "leader": image.leader.0,
         "leader_epoch": image.leader_epoch.0,
-        "isr": numbers(&image.in_sync_replicas),
+        "isr": broker_ids(&image.in_sync_replicas),
     })
     .to_string()
 }

@@ -65,7 +65,7 @@ pub enum WriteOutcome {
 /// topic.
 pub(crate) type StagedConfigs = BTreeMap<String, BTreeMap<String, String>>;
 /// The maximum number of topics with staged configs per session.
-const STAGED_MAX: usize = 1_000;
+const STAGED_TOPICS_MAX: usize = 1_000;
 
 /// The estimated memory of staged configs.
 pub(crate) fn staged_bytes(staged: &StagedConfigs) -> usize {
@@ -176,12 +176,12 @@ impl View {
         data: &[u8],
         staged: &mut StagedConfigs,
     ) -> Result<Option<AdminRequest>, ErrorCode> {
-        let bad = ErrorCode::BAD_ARGUMENTS;
+        let bad_arguments = ErrorCode::BAD_ARGUMENTS;
         Ok(Some(match self.names(path).as_slice() {
             ["config", "topics", topic] => {
-                let configs = json::read_configs(data).ok_or(bad)?;
+                let configs = json::read_configs(data).ok_or(bad_arguments)?;
                 if self.image.topic(topic).is_none() {
-                    if staged.len() >= STAGED_MAX {
+                    if staged.len() >= STAGED_TOPICS_MAX {
                         return Err(ErrorCode::QUOTA_EXCEEDED);
                     }
                     staged.insert((*topic).to_owned(), configs);
@@ -196,15 +196,15 @@ impl View {
             ["config", "brokers", name] => AdminRequest::AlterConfigs {
                 kind: ConfigResourceType::Broker,
                 name: if *name == DEFAULT { String::new() } else { (*name).to_owned() },
-                configs: json::read_configs(data).ok_or(bad)?,
+                configs: json::read_configs(data).ok_or(bad_arguments)?,
             },
             ["config", rest @ ..] if quotas::entity(rest).is_some() => {
                 let entity = quotas::entity(rest).expect("checked by the guard");
-                self.quota_request(entity, data).ok_or(bad)?
+                self.quota_request(entity, data).ok_or(bad_arguments)?
             }
             ["brokers", "topics", topic] => {
                 let mut assignment =
-                    json::read_assignment(data).and_then(contiguous_assignment).ok_or(bad)?;
+                    json::read_assignment(data).and_then(contiguous_assignment).ok_or(bad_arguments)?;
                 match self.image.topic(topic) {
                     None => AdminRequest::CreateTopic {
                         topic: (*topic).to_owned(),
@@ -218,7 +218,7 @@ impl View {
                             assignment: assignment.split_off(existing.partitions.len()),
                         }
                     }
-                    Some(_) => return Err(bad),
+                    Some(_) => return Err(bad_arguments),
                 }
             }
             ["admin", "delete_topics", topic] => {
@@ -226,12 +226,12 @@ impl View {
                 AdminRequest::DeleteTopic { topic: (*topic).to_owned() }
             }
             ["admin", "reassign_partitions"] => {
-                let moves = json::read_partitions(data).ok_or(bad)?;
+                let moves = json::read_partitions(data).ok_or(bad_arguments)?;
                 let moves = moves.into_iter().map(|(topic, index, replicas)| Some((topic, index, replicas?)));
-                AdminRequest::Reassign { partitions: moves.collect::<Option<_>>().ok_or(bad)? }
+                AdminRequest::Reassign { partitions: moves.collect::<Option<_>>().ok_or(bad_arguments)? }
             }
             ["admin", "preferred_replica_election"] => {
-                let partitions = json::read_partitions(data).ok_or(bad)?;
+                let partitions = json::read_partitions(data).ok_or(bad_arguments)?;
                 AdminRequest::Elect {
                     partitions: partitions.into_iter().map(|(topic, index, _)| (topic, index)).collect(),
                 }

@@ -25,7 +25,7 @@ const NUMBER_BITS: u32 = 32;
 pub(super) fn znode_settings(planted: Planted) -> ZnodeSettings {
     ZnodeSettings {
         tick_ms: settings::ZOOKEEPER_TICK_MS,
-        shows_kafka: false,
+        exposes_kafka_metadata: false,
         planted,
         ..ZnodeSettings::default()
     }

@@ -46,8 +46,8 @@ impl Model {
                 ZnodeRecord::Node(path, Some(state)) => {
                     let node = self.nodes.entry(path.to_string()).or_default();
                     node.data = state.data.as_deref().unwrap_or_default().to_vec();
-                    (node.czxid, node.mzxid, node.version) = (state.created, state.modified, state.version);
-                    node.ephemeral_owner = if let Lifetime::Session(id) = state.lifetime { id } else { 0 };
+                    (node.czxid, node.mzxid, node.version) = (state.czxid, state.mzxid, state.version);
+                    node.ephemeral_owner = if let Lifetime::Ephemeral(id) = state.lifetime { id } else { 0 };
                 }
                 ZnodeRecord::Node(path, None) => drop(self.nodes.remove(&*path)),
                 ZnodeRecord::ChildStats(path, None) if !self.nodes.contains_key(&*path) => {}
