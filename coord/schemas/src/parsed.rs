@@ -96,7 +96,7 @@ impl ParsedSchema {
     }
 
     /// The reasons that this schema cannot read data written with `writer`; empty if it can.
-    pub fn problems_reading(&self, writer: &ParsedSchema) -> Result<Vec<String>, SchemaError> {
+    pub fn incompatibilities(&self, writer: &ParsedSchema) -> Result<Vec<String>, SchemaError> {
         match (&self.0, &writer.0) {
             // Avro's rules alone reject a field whose alias is the name of another.
             (Kind::Avro(_), Kind::Avro(_))
@@ -148,11 +148,11 @@ impl ParsedSchema {
         &self,
         json: &[u8],
         message: Option<&str>,
-        is_standard: bool,
+        allows_decimal_bytes: bool,
     ) -> Result<Vec<u8>, SchemaError> {
         let json = Json::parse(json)?;
         match &self.0 {
-            Kind::Avro(schema) => avro::encode(schema, &json, is_standard),
+            Kind::Avro(schema) => avro::encode(schema, &json, allows_decimal_bytes),
             Kind::Protobuf(schema) => protobuf::encode(schema, &json, message),
             Kind::Json(schema) => {
                 let payload = json.to_string().into_bytes();

@@ -85,18 +85,18 @@ pub(crate) struct NameBudget(usize);
 
 impl NameBudget {
     const BASE_BYTES: usize = 256 << 10;
-    const BYTES_PER_BYTE: usize = 32;
+    const BYTES_PER_SOURCE_BYTE: usize = 32;
 
     pub(crate) fn for_source(source: &Source) -> NameBudget {
         let bytes = source.text.len() + source.references.iter().map(|(_, text)| text.len()).sum::<usize>();
-        NameBudget(Self::BASE_BYTES + Self::BYTES_PER_BYTE * bytes)
+        NameBudget(Self::BASE_BYTES + Self::BYTES_PER_SOURCE_BYTE * bytes)
     }
 
     pub(crate) fn take(&mut self, bytes: usize) -> Result<(), SchemaError> {
         self.0 = self.0.checked_sub(bytes).ok_or_else(|| {
             invalid!(
                 "the qualified names exceed the limit of {} times the size of the schema",
-                Self::BYTES_PER_BYTE
+                Self::BYTES_PER_SOURCE_BYTE
             )
         })?;
         Ok(())

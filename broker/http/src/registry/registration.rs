@@ -7,8 +7,8 @@ use coord::security::Operation;
 use futures::FutureExt;
 use futures::future::LocalBoxFuture;
 use schemas::registry::{
-    Code, Compatibility, Config, DeletedFilter, Error, Fingerprint, Mode, Placement, Schema, Selector, State,
-    Version, object_bytes, subject,
+    Code, Compatibility, Config, DeletedFilter, Error, Fingerprint, Mode, RequestedIdAndVersion, Schema,
+    Selector, State, Version, object_bytes, subject,
 };
 use schemas::{Format, SCHEMA_BYTES_MAX, SchemaError, Source};
 use serde_json::{Value, json};
@@ -26,7 +26,7 @@ const ATTEMPTS_MAX: usize = 100;
 struct SubjectSnapshot {
     live: Vec<Arc<Version>>,
     /// The highest version number, which may be soft-deleted; 0 if there is none.
-    last_number: i32,
+    last_version_number: i32,
     config: Config,
     mode: Mode,
     source: Source,
@@ -38,7 +38,7 @@ impl SubjectSnapshot {
     fn new(state: &State, subject: &str, schema: &Schema) -> Result<SubjectSnapshot, Error> {
         Ok(SubjectSnapshot {
             live: state.versions_of(subject, DeletedFilter::Hidden).cloned().collect(),
-            last_number: state.last_number(subject),
+            last_version_number: state.last_version_number(subject),
             config: state.config(subject),
             mode: state.mode(subject),
             source: state.source(subject::context_of(subject), schema)?,
@@ -48,7 +48,8 @@ impl SubjectSnapshot {
 
     fn is_same(&self, other: &SubjectSnapshot) -> bool {
         self.live.iter().map(Arc::as_ptr).eq(other.live.iter().map(Arc::as_ptr))
-            && (self.last_number, &self.config, self.mode) == (other.last_number, &other.config, other.mode)
+            && (self.last_version_number, &self.config, self.mode)
+                == (other.last_version_number, &other.config, other.mode)
             && self.source.references == other.source.references
     }
 
@@ -58,7 +59,7 @@ impl SubjectSnapshot {
         if schema.metadata.is_null()
             && let Some(number) = completed.metadata.pointer_mut("/properties/confluent:version")
         {
-            *number = (i64::from(self.last_number) + 1).to_string().into();
+            *number = (i64::from(self.last_version_number) + 1).to_string().into();
         }
         completed
     }
@@ -321,7 +322,7 @@ impl Call<'_> {
     ) -> LocalBoxFuture<'a, Result<Arc<Version>, Response>> {
         async move {
             subject::check(subject)?;
-            let placement = Placement::from_json(body)?;
+            let id_and_version = RequestedIdAndVersion::from_json(body)?;
             // Protobuf serializers register every import, including shared ones that their user may only
             // read.
             if !self.caller.may(
@@ -329,14 +330,14 @@ impl Call<'_> {
                 coord::security::ResourceType::Topic,
                 subject::topic_of(subject),
             ) && subject.ends_with(".proto")
-                && placement.id.is_none()
+                && id_and_version.id.is_none()
                 && let Ok(version) = Box::pin(self.look_up(subject, body)).await
             {
                 return Ok(version);
             }
             self.require(Operation::Write, subject)?;
             for _ in 0..ATTEMPTS_MAX {
-                if let Some(version) = self.try_register(subject, body, placement).await? {
+                if let Some(version) = self.try_register(subject, body, id_and_version).await? {
                     return Ok(version);
                 }
             }
@@ -352,12 +353,12 @@ impl Call<'_> {
         &self,
         subject: &str,
         body: &Value,
-        placement: Placement,
+        id_and_version: RequestedIdAndVersion,
     ) -> Result<Option<Arc<Version>>, Response> {
         let (schema, snapshot) = self.read_schema(subject, body)?;
         let matches_placement = |candidate: &&Arc<Version>| {
-            placement.id.is_none_or(|id| id == candidate.id)
-                && placement.version.is_none_or(|number| number == candidate.number)
+            id_and_version.id.is_none_or(|id| id == candidate.id)
+                && id_and_version.version.is_none_or(|number| number == candidate.number)
         };
         if let Some(version) = self
             .find_equivalent(
@@ -384,7 +385,7 @@ impl Call<'_> {
             if !SubjectSnapshot::new(state, subject, &schema)?.is_same(&snapshot) {
                 return Ok(Vec::new());
             }
-            let (version, records) = state.register(subject, &stored, placement)?;
+            let (version, records) = state.register(subject, &stored, id_and_version)?;
             registered = Some(version);
             Ok(records)
         };

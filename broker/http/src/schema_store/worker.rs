@@ -71,7 +71,7 @@ fn perform(operation: &Operation, schema: &ParsedSchema, input: &[u8], cache: &m
         }),
         Operation::Serialize => schema.serialized()?.into(),
         Operation::Resolve => schema.resolved(false)?.into(),
-        Operation::CheckReads => job::to_json(&schema.problems_reading(&*cache.get(input)?)?),
+        Operation::CheckReads => job::to_json(&schema.incompatibilities(&*cache.get(input)?)?),
         Operation::Decode => schema.decode(input)?.into(),
         Operation::Validate => schema.validate(input).map(|()| Vec::new())?,
         Operation::Encode(message) => schema.encode(input, message.as_deref())?,

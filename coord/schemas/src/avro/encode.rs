@@ -20,11 +20,12 @@ struct Encoder<'a> {
     /// A default has neither wrapped unions nor decimals as numbers, and its unknown fields are ignored.
     is_default: bool,
     /// Whether a decimal may be a string of bytes, as in Avro's JSON encoding.
-    is_standard: bool,
+    allows_decimal_bytes: bool,
 }
 
-pub(crate) fn encode(schema: &Avro, json: &Json, is_standard: bool) -> Result<Vec<u8>, SchemaError> {
-    let mut encoder = Encoder { schema, output: Vec::new(), steps: 0, is_default: false, is_standard };
+pub(crate) fn encode(schema: &Avro, json: &Json, allows_decimal_bytes: bool) -> Result<Vec<u8>, SchemaError> {
+    let mut encoder =
+        Encoder { schema, output: Vec::new(), steps: 0, is_default: false, allows_decimal_bytes };
     encoder.value(schema.root, json, 0)?;
     // Confluent's serializers omit the length of top-level bytes.
     if matches!(schema.types[schema.root].kind, Kind::Bytes) {
@@ -36,8 +37,9 @@ pub(crate) fn encode(schema: &Avro, json: &Json, is_standard: bool) -> Result<Ve
 
 /// Checks that each default has its field's type.
 pub(crate) fn check_defaults(schema: &Avro) -> Result<(), SchemaError> {
-    let mut encoder = Encoder { schema, output: Vec::new(), steps: 0, is_default: true, is_standard: true };
-    for ty in &schema.types[schema.first_own..] {
+    let mut encoder =
+        Encoder { schema, output: Vec::new(), steps: 0, is_default: true, allows_decimal_bytes: true };
+    for ty in &schema.types[schema.first_local_type..] {
         let Kind::Record { fields, .. } = &ty.kind else { continue };
         for field in fields {
             let checked =
@@ -125,7 +127,8 @@ impl Encoder<'_> {
             }
             (_, Json::String(text))
                 if let Some((precision, _)) = ty.decimal().filter(|_| !self.is_default)
-                    && !(self.is_standard && decimal::is_encoding(precision, text, &latin1(text)?)) =>
+                    && !(self.allows_decimal_bytes
+                        && decimal::is_encoding(precision, text, &latin1(text)?)) =>
             {
                 return None;
             }

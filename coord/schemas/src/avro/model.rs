@@ -10,7 +10,7 @@ pub(crate) struct Avro {
     pub types: Vec<Type>,
     pub root: TypeId,
     /// Types below this one come from references.
-    pub first_own: TypeId,
+    pub first_local_type: TypeId,
     /// The first invalid name.
     pub defect: Option<SchemaError>,
 }

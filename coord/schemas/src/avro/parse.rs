@@ -18,7 +18,7 @@ struct Parser {
 }
 
 pub(crate) fn parse(source: &Source) -> Result<Avro, SchemaError> {
-    let schema = Avro { types: Vec::new(), root: 0, first_own: 0, defect: None };
+    let schema = Avro { types: Vec::new(), root: 0, first_local_type: 0, defect: None };
     let mut parser = Parser { schema, names: BTreeMap::new(), budget: NameBudget::for_source(source) };
     for (name, text) in &source.references {
         parser.document(text).map_err(|error| error.within(&format!("reference {name}")))?;
@@ -29,7 +29,7 @@ pub(crate) fn parse(source: &Source) -> Result<Avro, SchemaError> {
 
 impl Parser {
     fn document(&mut self, text: &str) -> Result<(), SchemaError> {
-        (self.schema.first_own, self.schema.defect) = (self.schema.types.len(), None);
+        (self.schema.first_local_type, self.schema.defect) = (self.schema.types.len(), None);
         self.schema.root = self.parse_type(&Json::parse_commented(text)?, "")?;
         Ok(())
     }
@@ -78,9 +78,11 @@ impl Parser {
         Ok(self.add(Kind::Union(branches), &Json::Null))
     }
 
-    fn named(&mut self, json: &Json, kind: &str, outer: &str) -> Result<TypeId, SchemaError> {
-        let name =
-            qualified(text(json, "name")?, json.get("namespace").and_then(Json::as_str).unwrap_or(outer));
+    fn named(&mut self, json: &Json, kind: &str, enclosing_namespace: &str) -> Result<TypeId, SchemaError> {
+        let name = qualified(
+            text(json, "name")?,
+            json.get("namespace").and_then(Json::as_str).unwrap_or(enclosing_namespace),
+        );
         let namespace = split_name(&name).0;
         // Confluent accepts any namespace, and Debezium derives it from names such as `my-server`.
         self.check_name(split_name(&name).1);
@@ -91,7 +93,8 @@ impl Parser {
         let id = self.schema.types.len();
         self.schema.types.push(Type { kind: Kind::Null, name: Some(name.clone()), annotations });
         // Some clients both reference a type and repeat its definition.
-        let earlier = self.names.insert(name.clone(), id).filter(|earlier| *earlier >= self.schema.first_own);
+        let earlier =
+            self.names.insert(name.clone(), id).filter(|earlier| *earlier >= self.schema.first_local_type);
         if earlier.is_some() || Kind::primitive(&name).is_some() {
             return Err(invalid!("type {name:?} is already defined"));
         }

@@ -30,35 +30,45 @@ fn member(key: &str, value: impl Into<Json>) -> (String, Json) {
     (key.to_owned(), value.into())
 }
 
-fn relative<'a>(name: &'a str, outer: &str) -> &'a str {
+fn relative<'a>(name: &'a str, enclosing_namespace: &str) -> &'a str {
     let (namespace, simple) = split_name(name);
-    if namespace == outer && Kind::primitive(simple).is_none() { simple } else { name }
+    if namespace == enclosing_namespace && Kind::primitive(simple).is_none() { simple } else { name }
 }
 
 impl<'a> Printer<'a> {
-    fn print_type(&mut self, id: TypeId, mut outer: &'a str, depth: usize) -> Result<Json, SchemaError> {
+    fn print_type(
+        &mut self,
+        id: TypeId,
+        mut enclosing_namespace: &'a str,
+        depth: usize,
+    ) -> Result<Json, SchemaError> {
         if depth > NESTING_MAX {
             return Err(invalid!("nesting exceeds {NESTING_MAX} levels with the references"));
         }
         let ty = &self.schema.types[id];
         let mut members = vec![member("type", ty.kind.name())];
         if let Some(name) = &ty.name {
-            if id < self.schema.first_own && !self.resolve || !self.printed.insert(name) {
-                return Ok(relative(name, outer).into());
+            if id < self.schema.first_local_type && !self.resolve || !self.printed.insert(name) {
+                return Ok(relative(name, enclosing_namespace).into());
             }
             let (namespace, simple) = split_name(name);
             members.push(member("name", simple));
-            members.extend((namespace != outer).then(|| member("namespace", namespace)));
+            members.extend((namespace != enclosing_namespace).then(|| member("namespace", namespace)));
             members.extend(ty.annotations.doc.as_deref().map(|doc| member("doc", doc)));
-            outer = namespace;
+            enclosing_namespace = namespace;
         }
         match &ty.kind {
             Kind::Union(branches) => {
-                let branches = branches.iter().map(|branch| self.print_type(*branch, outer, depth + 1));
+                let branches =
+                    branches.iter().map(|branch| self.print_type(*branch, enclosing_namespace, depth + 1));
                 return branches.collect::<Result<_, _>>().map(Json::Array);
             }
-            Kind::Array(items) => members.push(member("items", self.print_type(*items, outer, depth + 1)?)),
-            Kind::Map(values) => members.push(member("values", self.print_type(*values, outer, depth + 1)?)),
+            Kind::Array(items) => {
+                members.push(member("items", self.print_type(*items, enclosing_namespace, depth + 1)?))
+            }
+            Kind::Map(values) => {
+                members.push(member("values", self.print_type(*values, enclosing_namespace, depth + 1)?))
+            }
             Kind::Fixed(size) => members.push(member("size", Json::Number(size.to_string()))),
             Kind::Enum { symbols, default } => {
                 members.push(member(
@@ -68,20 +78,27 @@ impl<'a> Printer<'a> {
                 members.extend(default.as_deref().map(|default| member("default", default)));
             }
             Kind::Record { fields, .. } => {
-                let fields = fields.iter().map(|field| self.field(field, outer, depth + 1));
+                let fields = fields.iter().map(|field| self.field(field, enclosing_namespace, depth + 1));
                 members.push(member("fields", Json::Array(fields.collect::<Result<_, _>>()?)));
             }
             primitive if ty.annotations.custom.is_empty() => return Ok(primitive.name().into()),
             _ => {}
         }
         members.extend(self.custom(&ty.annotations));
-        members.extend(self.aliases(&ty.annotations, outer));
+        members.extend(self.aliases(&ty.annotations, enclosing_namespace));
         Ok(Json::Object(members))
     }
 
-    fn field(&mut self, field: &Field, outer: &'a str, depth: usize) -> Result<Json, SchemaError> {
-        let mut members =
-            vec![member("name", &*field.name), member("type", self.print_type(field.type_id, outer, depth)?)];
+    fn field(
+        &mut self,
+        field: &Field,
+        enclosing_namespace: &'a str,
+        depth: usize,
+    ) -> Result<Json, SchemaError> {
+        let mut members = vec![
+            member("name", &*field.name),
+            member("type", self.print_type(field.type_id, enclosing_namespace, depth)?),
+        ];
         members.extend(field.annotations.doc.as_deref().map(|doc| member("doc", doc)));
         members.extend(field.default.as_ref().map(|default| member("default", self.default(field, default))));
         members.extend(field.order.as_deref().map(|order| member("order", order)));

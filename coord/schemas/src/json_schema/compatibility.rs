@@ -46,7 +46,7 @@ struct Checker<'a> {
     steps: StepBudget,
     depth: usize,
     /// A pair counts as compatible while it is being checked.
-    known: BTreeMap<(*const Value, *const Value, &'static str), Verdict>,
+    verdicts: BTreeMap<(*const Value, *const Value, &'static str), Verdict>,
     patterns: BTreeMap<&'a str, Option<Regex>>,
 }
 
@@ -55,8 +55,8 @@ pub(crate) fn problems(reader: &JsonSchema, writer: &JsonSchema) -> Result<Vec<S
     if reader.documents == writer.documents {
         return Ok(Vec::new());
     }
-    let (steps, known, patterns) = Default::default();
-    match (Checker { reader, writer, steps, depth: 0, known, patterns })
+    let (steps, verdicts, patterns) = Default::default();
+    match (Checker { reader, writer, steps, depth: 0, verdicts, patterns })
         .check_readable(&reader.documents[0], &writer.documents[0])
     {
         Ok(()) => Ok(Vec::new()),
@@ -107,10 +107,10 @@ impl<'a> Checker<'a> {
         }
         self.steps.take(self.depth).map_err(CheckError::Limit)?;
         let key = (&raw const *reader, &raw const *writer, kind);
-        if let Some(verdict) = self.known.get(&key) {
+        if let Some(verdict) = self.verdicts.get(&key) {
             return verdict.clone();
         }
-        self.known.insert(key, Ok(()));
+        self.verdicts.insert(key, Ok(()));
         self.depth += 1;
         let verdict = match (self.reader.target(reader), self.writer.target(writer)) {
             (Some(target), _) if !self.reader.has_ref_siblings() => self.check_type(target, writer, kind),
@@ -118,7 +118,7 @@ impl<'a> Checker<'a> {
             _ => self.check_whole_or_part(reader, writer, kind),
         };
         self.depth -= 1;
-        self.known.insert(key, verdict.clone());
+        self.verdicts.insert(key, verdict.clone());
         verdict
     }
 

@@ -46,7 +46,7 @@ pub(crate) fn object_at<'a>(
 pub(crate) struct Links {
     /// All schema objects, each after those that it contains.
     pub objects: Vec<Location>,
-    identified: BTreeMap<String, Location>,
+    locations_by_url: BTreeMap<String, Location>,
     /// The objects with a `$ref`, their base URL, and its text.
     referring: Vec<(Location, Url, String)>,
     budget: NameBudget,
@@ -59,7 +59,7 @@ impl Links {
         let root = Url::parse("reference:///").expect("a valid URL");
         for (index, (name, document)) in documents.iter().enumerate() {
             let base = root.join(name).unwrap_or_else(|_| root.clone());
-            links.identified.entry(base.to_string()).or_insert((index, String::new()));
+            links.locations_by_url.entry(base.to_string()).or_insert((index, String::new()));
             links.visit(document, (index, String::new()), &base)?;
         }
         Ok(links)
@@ -81,7 +81,7 @@ impl Links {
         let urls = id.iter().chain(&anchor).count() + usize::from(text("$ref").is_some());
         self.budget.take(at.1.len() + urls * base.as_str().len())?;
         for url in id.iter().chain(&anchor) {
-            self.identified.entry(url.to_string()).or_insert_with(|| at.clone());
+            self.locations_by_url.entry(url.to_string()).or_insert_with(|| at.clone());
         }
         self.referring.extend(text("$ref").map(|target| (at.clone(), base.clone(), target.to_owned())));
         for (key, member) in members.iter().filter(|(key, _)| !LITERALS.contains(&key.as_str())) {
@@ -122,8 +122,9 @@ impl Links {
 
     fn target(&self, documents: &[(String, Value)], own: usize, base: &Url, text: &str) -> Option<Location> {
         let (name, fragment) = text.split_once('#').unwrap_or((text, ""));
-        let by_url =
-            |text: &str| self.identified.get(base.join(text).ok()?.as_str().trim_end_matches('#')).cloned();
+        let by_url = |text: &str| {
+            self.locations_by_url.get(base.join(text).ok()?.as_str().trim_end_matches('#')).cloned()
+        };
         if !fragment.is_empty() && !fragment.starts_with('/') {
             return by_url(text);
         }

@@ -78,11 +78,11 @@ impl Checker<'_> {
                     continue;
                 }
                 (Some(_), Some(_)) => "FIELD_NAMED_TYPE_CHANGED",
-                (None, None) if representative(&reader_type) != representative(&writer_type) => {
+                (None, None) if encoding_group(&reader_type) != encoding_group(&writer_type) => {
                     "FIELD_SCALAR_KIND_CHANGED"
                 }
                 (None, None) => {
-                    if representative(&reader_type) != Kind::Bytes
+                    if encoding_group(&reader_type) != Kind::Bytes
                         && label(self.reader, &reader_field)
                             .zip(label(self.writer, &writer_field))
                             .is_some_and(|(a, b)| a != b)
@@ -125,10 +125,10 @@ impl Checker<'_> {
         // A member may move elsewhere, but can be removed only with its whole oneof. Renaming the oneof does
         // not hide that.
         let names: BTreeSet<String> = reader.oneofs().map(|oneof| oneof.name().to_owned()).collect();
-        for former in writer.oneofs().filter(|oneof| !oneof.is_synthetic()) {
+        for writer_oneof in writer.oneofs().filter(|oneof| !oneof.is_synthetic()) {
             let removed: Vec<_> =
-                former.fields().filter(|field| reader.get_field(field.number()).is_none()).collect();
-            if names.contains(former.name()) || removed.len() < former.fields().len() {
+                writer_oneof.fields().filter(|field| reader.get_field(field.number()).is_none()).collect();
+            if names.contains(writer_oneof.name()) || removed.len() < writer_oneof.fields().len() {
                 for field in removed {
                     self.fail(
                         "ONEOF_FIELD_REMOVED",
@@ -157,7 +157,7 @@ fn label(schema: &Protobuf, field: &FieldDescriptor) -> Option<Cardinality> {
 }
 
 /// One type for each group of scalars that share an encoding.
-fn representative(kind: &Kind) -> Kind {
+fn encoding_group(kind: &Kind) -> Kind {
     match kind {
         Kind::Int32 | Kind::Uint32 | Kind::Uint64 | Kind::Bool | Kind::Enum(_) => Kind::Int64,
         Kind::Sint32 => Kind::Sint64,

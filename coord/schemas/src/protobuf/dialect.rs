@@ -34,7 +34,7 @@ const META_OPTIONS: [&str; 5] = [
 
 /// Information from the text that the descriptor does not hold.
 #[derive(Default)]
-pub(crate) struct Notes {
+pub(crate) struct SourceInfo {
     pub edition: Option<Edition>,
     /// Whether it has an option of `confluent/meta.proto`.
     pub uses_meta: bool,
@@ -42,10 +42,10 @@ pub(crate) struct Notes {
     pub visibilities: BTreeMap<String, String>,
 }
 
-pub(crate) fn parse(name: &str, text: &str) -> Result<(FileDescriptorProto, Notes), SchemaError> {
+pub(crate) fn parse(name: &str, text: &str) -> Result<(FileDescriptorProto, SourceInfo), SchemaError> {
     let mut rewriter = Rewriter { original: text, ..Rewriter::default() };
     rewriter.file()?;
-    let Rewriter { text, notes, has_escapes, defaults, .. } = rewriter;
+    let Rewriter { text, info, has_escapes, defaults, .. } = rewriter;
     let mut file = protox_parse::parse(name, &text).map_err(|error| {
         let start = error.span().map_or(text.len(), |span| span.start);
         let line = text.bytes().take(start).filter(|byte| *byte == b'\n').count() + 1;
@@ -58,8 +58,8 @@ pub(crate) fn parse(name: &str, text: &str) -> Result<(FileDescriptorProto, Note
         file = message.transcode_to().map_err(SchemaError::new)?;
     }
     defaults.into_iter().try_for_each(|default| default.apply(&mut file))?;
-    file.message_type.iter_mut().for_each(separate_derived_names);
-    Ok((file, notes))
+    file.message_type.iter_mut().for_each(deduplicate_derived_names);
+    Ok((file, info))
 }
 
 /// Replaces single tokens, so that errors keep their line numbers.
@@ -74,7 +74,7 @@ struct Rewriter<'a> {
     is_proto3: bool,
     has_escapes: bool,
     defaults: Vec<Proto3Default<'a>>,
-    notes: Notes,
+    info: SourceInfo,
 }
 
 impl<'a> Rewriter<'a> {
@@ -108,7 +108,7 @@ impl<'a> Rewriter<'a> {
                 self.is_proto3 = syntax.trim_matches(['"', '\'']) == "proto3";
             }
             ["edition", "=", edition, ";"] if self.blocks.is_empty() => {
-                self.notes.edition = Some(Edition::named(edition.trim_matches(['"', '\'']))?);
+                self.info.edition = Some(Edition::named(edition.trim_matches(['"', '\'']))?);
                 (new[0], new[2]) = ("syntax".into(), "'proto2'".into());
             }
             ["package", name, ";"] => new[1] = escaped(name, name.as_bytes().iter().all(is_in_word)),
@@ -117,13 +117,13 @@ impl<'a> Rewriter<'a> {
                     self.blocks.iter().filter(|(keyword, _)| *keyword != "oneof").map(|(_, name)| *name);
                 self.defaults.extend(Proto3Default::take(&words, &mut new, messages));
             }
-            _ if self.notes.edition.is_some() => self.edition_as_proto2(&words, &mut new)?,
+            _ if self.info.edition.is_some() => self.edition_as_proto2(&words, &mut new)?,
             _ => {}
         }
         for (pair, word) in words.windows(2).zip(&mut new[1..]) {
             let name = pair[1].trim_start_matches('.');
             if pair[0] == "(" && META_OPTIONS.contains(&name) {
-                self.notes.uses_meta = true;
+                self.info.uses_meta = true;
                 *word = format!(".{name}").into();
             }
         }
@@ -149,7 +149,7 @@ impl<'a> Rewriter<'a> {
             ["import", "option", ..] => new[1] = "".into(),
             [visibility @ ("export" | "local"), "message" | "enum", name, "{"] => {
                 let path: Vec<&str> = self.blocks.iter().map(|(_, name)| *name).chain([name]).collect();
-                self.notes.visibilities.insert(path.join("."), visibility.to_owned());
+                self.info.visibilities.insert(path.join("."), visibility.to_owned());
                 new[0] = "".into();
             }
             ["reserved", first, ..] if is_identifier(first) => {
@@ -209,7 +209,7 @@ fn unescape(value: &mut Value) {
 
 /// Deduplicates the names that the parser and the pool derive: JSON names, and the synthetic oneofs of
 /// optional fields.
-fn separate_derived_names(message: &mut DescriptorProto) {
+fn deduplicate_derived_names(message: &mut DescriptorProto) {
     let json_name =
         |field: &FieldDescriptorProto| field.json_name.clone().unwrap_or_else(|| camel_case(field.name()));
     let mut seen = BTreeSet::new();
@@ -228,5 +228,5 @@ fn separate_derived_names(message: &mut DescriptorProto) {
             }
         }
     }
-    message.nested_type.iter_mut().for_each(separate_derived_names);
+    message.nested_type.iter_mut().for_each(deduplicate_derived_names);
 }

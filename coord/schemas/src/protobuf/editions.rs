@@ -174,7 +174,7 @@ pub(crate) fn add_recent_features(file: &mut FileDescriptorProto) {
         }
     }";
     let Some(features) = file.message_type.iter_mut().find(|it| it.name() == "FeatureSet") else { return };
-    let recent = protox_parse::parse("", RECENT).expect("it is valid").message_type.remove(0);
+    let recent = protox_parse::parse("", RECENT).expect("the built-in text is valid").message_type.remove(0);
     // The copy predates the final number of this value.
     let validations = features.enum_type.iter_mut().filter(|it| it.name() == "Utf8Validation");
     validations

@@ -8,7 +8,7 @@ use prost_reflect::prost_types::{DescriptorProto, EnumDescriptorProto, FileDescr
 use prost_reflect::{DescriptorPool, FileDescriptor, MessageDescriptor, Syntax};
 
 use super::built_in::{self, META, META_NUMBER};
-use super::dialect::{self, Notes};
+use super::dialect::{self, SourceInfo};
 use super::editions::{self, Edition};
 use crate::error::{SchemaError, invalid};
 use crate::source::{NESTING_MAX, NameBudget, Source};
@@ -25,7 +25,7 @@ pub(crate) struct Protobuf {
     pub file: FileDescriptor,
     /// For printing. It differs from `file` only if there are [`editions`].
     pub declared: FileDescriptor,
-    /// See [`Notes::visibilities`].
+    /// See [`SourceInfo::visibilities`].
     pub visibilities: BTreeMap<String, String>,
     /// The type of each field as it was written, by the field's full name.
     pub written_types: BTreeMap<String, String>,
@@ -50,11 +50,11 @@ impl Protobuf {
         };
         let visibilities = linker.add(ROOT, &source.text, 0)?.visibilities;
         let Linker { mut pool, written_types, written_messages, proto3_files, editions, .. } = linker;
-        let declared = pool.get_file_by_name(ROOT).expect("it was added");
+        let declared = pool.get_file_by_name(ROOT).expect("the root file is in the pool");
         if !editions.is_empty() {
             pool = editions::with_features_applied(&pool, &editions)?;
         }
-        let file = pool.get_file_by_name(ROOT).expect("it was added");
+        let file = pool.get_file_by_name(ROOT).expect("the root file is in the pool");
         Ok(Protobuf { file, declared, visibilities, written_types, written_messages, proto3_files, editions })
     }
 
@@ -97,12 +97,12 @@ impl Protobuf {
         pinned.map(|entry| entry.full_name().to_owned()).collect()
     }
 
-    /// The index of each nested message among its siblings. `counts` selects the map entries that take an
+    /// The index of each nested message among its siblings. `is_counted` selects the map entries that take an
     /// index.
-    pub(crate) fn positions(&self, counts: &dyn Fn(&MessageDescriptor) -> bool) -> String {
+    pub(crate) fn positions(&self, is_counted: &dyn Fn(&MessageDescriptor) -> bool) -> String {
         let mut positions = Vec::new();
         for parent in self.messages() {
-            let children = parent.child_messages().filter(|child| !child.is_map_entry() || counts(child));
+            let children = parent.child_messages().filter(|child| !child.is_map_entry() || is_counted(child));
             positions.extend(
                 children.enumerate().filter(|(_, child)| !child.is_map_entry()).map(|(index, _)| index),
             );
@@ -147,27 +147,27 @@ struct Linker<'a> {
 }
 
 impl Linker<'_> {
-    fn add(&mut self, name: &str, text: &str, depth: usize) -> Result<Notes, SchemaError> {
+    fn add(&mut self, name: &str, text: &str, depth: usize) -> Result<SourceInfo, SchemaError> {
         let text = text.trim_start_matches('\u{feff}');
         let Ok(mut encoded) = BASE64_STANDARD.decode(text.trim()) else {
-            let (mut file, notes) = dialect::parse(name, text)?;
-            let changes = self.changes_for_pool(name, &file, &notes, depth)?;
+            let (mut file, info) = dialect::parse(name, text)?;
+            let changes = self.changes_for_pool(name, &file, &info, depth)?;
             file.syntax = changes.syntax;
             file.dependency.extend(changes.dependency);
-            return self.pool.add_file_descriptor_proto(file).map(|()| notes).map_err(SchemaError::new);
+            return self.pool.add_file_descriptor_proto(file).map(|()| info).map_err(SchemaError::new);
         };
         let file = FileDescriptorProto::decode(&*encoded)
             .map_err(|error| invalid!("expected .proto text or a file descriptor in base64: {error}"))?;
-        let notes = Notes {
+        let info = SourceInfo {
             edition: (file.syntax() == editions::SYNTAX).then(|| Edition::decode(&encoded)).transpose()?,
             // A false match only adds an unused import.
             uses_meta: encoded.windows(2).any(|pair| pair == META_TAG),
-            ..Notes::default()
+            ..SourceInfo::default()
         };
         // The decoded form lacks custom options, so the pool gets the bytes. A second name replaces the
         // first.
-        encoded.extend(self.changes_for_pool(name, &file, &notes, depth)?.encode_to_vec());
-        self.pool.decode_file_descriptor_proto(&*encoded).map(|()| notes).map_err(SchemaError::new)
+        encoded.extend(self.changes_for_pool(name, &file, &info, depth)?.encode_to_vec());
+        self.pool.decode_file_descriptor_proto(&*encoded).map(|()| info).map_err(SchemaError::new)
     }
 
     /// Prepares the pool for a file. Returns the name, the syntax and the further imports that the file must
@@ -176,22 +176,22 @@ impl Linker<'_> {
         &mut self,
         name: &str,
         file: &FileDescriptorProto,
-        notes: &Notes,
+        info: &SourceInfo,
         depth: usize,
     ) -> Result<FileDescriptorProto, SchemaError> {
         self.prepare(file, depth)?;
         self.proto3_files.extend((file.syntax() == "proto3").then(|| name.to_owned()));
-        if let Some(edition) = notes.edition {
+        if let Some(edition) = info.edition {
             self.editions.insert(name.to_owned(), edition);
             self.import("google/protobuf/descriptor.proto", depth)?;
         }
         // Kafka Connect's converter omits this import, which other clients need.
         let mut dependency = Vec::new();
-        if notes.uses_meta && name != META && self.lacks_meta(file) {
+        if info.uses_meta && name != META && self.lacks_meta(file) {
             self.import(META, depth + 1)?;
             dependency.push(META.to_owned());
         }
-        let needs_proto2 = notes.edition.is_some() || file.message_type.iter().any(has_similar_names);
+        let needs_proto2 = info.edition.is_some() || file.message_type.iter().any(has_similar_names);
         let syntax = if needs_proto2 { Some("proto2".to_owned()) } else { file.syntax.clone() };
         Ok(FileDescriptorProto { name: Some(name.to_owned()), syntax, dependency, ..Default::default() })
     }
@@ -217,7 +217,8 @@ impl Linker<'_> {
         // The pool also keeps each prefix of the package.
         let methods =
             file.service.iter().map(|it| (1 + it.method.len()) * (file.package().len() + it.name().len()));
-        let names = file.package().split('.').count() + file.extension.len() + enum_names(&file.enum_type);
+        let names =
+            file.package().split('.').count() + file.extension.len() + enum_name_count(&file.enum_type);
         self.budget.take(names * file.package().len() + methods.sum::<usize>())?;
         self.record_types(file.package(), &file.message_type, 0)?;
         file.dependency.iter().try_for_each(|name| self.import(name, depth + 1))
@@ -255,7 +256,7 @@ impl Linker<'_> {
             let name = format!("{scope}.{}", message.name());
             let name = name.trim_start_matches('.');
             let members = message.field.len() + message.oneof_decl.len() + message.extension.len();
-            self.budget.take((1 + members + enum_names(&message.enum_type)) * name.len())?;
+            self.budget.take((1 + members + enum_name_count(&message.enum_type)) * name.len())?;
             // An option in the text is not interpreted yet.
             if !message.options.as_ref().is_some_and(|options| options.map_entry()) {
                 self.written_messages.insert(name.to_owned());
@@ -272,7 +273,7 @@ impl Linker<'_> {
 }
 
 /// The number of names that enums add to their scope.
-fn enum_names(enums: &[EnumDescriptorProto]) -> usize {
+fn enum_name_count(enums: &[EnumDescriptorProto]) -> usize {
     enums.iter().map(|it| 1 + it.value.len()).sum()
 }
 

@@ -10,8 +10,8 @@ use super::subject::topic_of;
 /// A topic may use this multiple of the remaining free capacity, that is, at most three quarters of what
 /// other topics leave.
 const MAX_USED_TO_FREE_RATIO: usize = 3;
-/// Contexts keep their highest id forever, so their names may take only this fraction of the capacity.
-const CONTEXTS_FRACTION: usize = 8;
+/// Contexts keep their highest id forever, so their names are limited to the capacity divided by this.
+const CONTEXT_CAPACITY_DIVISOR: usize = 8;
 
 /// The limit that a change would exceed.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -48,7 +48,7 @@ impl State {
             }
             _ => false,
         };
-        if self.context_bytes > capacity / CONTEXTS_FRACTION && records.iter().any(adds_context) {
+        if self.context_bytes > capacity / CONTEXT_CAPACITY_DIVISOR && records.iter().any(adds_context) {
             return Err(Overflow::Contexts);
         }
         let total = self.memory_bytes() + growth;
@@ -70,11 +70,11 @@ impl State {
             if *user_topics.entry(topic_of(scope)).or_insert_with_key(|topic| is_user_topic(topic)) {
                 user_bytes += bytes;
             }
-            if let Some(held) = growing.get_mut(topic_of(scope)) {
-                *held += bytes as isize;
+            if let Some(topic_bytes) = growing.get_mut(topic_of(scope)) {
+                *topic_bytes += bytes as isize;
             }
         }
-        match growing.into_iter().find(|(_, held)| *held as usize > share) {
+        match growing.into_iter().find(|(_, topic_bytes)| *topic_bytes as usize > share) {
             Some((topic, _)) => Err(Overflow::Topic(topic.to_owned())),
             None if user_bytes > share => Err(Overflow::User),
             None => Ok(()),

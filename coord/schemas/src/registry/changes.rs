@@ -21,22 +21,22 @@ const IDS_PER_RESTORE: i32 = 100_000;
 
 /// The id and version that a registration requests.
 #[derive(Debug, Clone, Copy, Default)]
-pub struct Placement {
+pub struct RequestedIdAndVersion {
     /// Required in IMPORT mode, and forbidden otherwise.
     pub id: Option<i32>,
     /// Outside IMPORT mode, it must be the next one.
     pub version: Option<i32>,
 }
 
-impl Placement {
+impl RequestedIdAndVersion {
     /// Reads a request. Clients send 0 or -1 for none.
-    pub fn from_json(json: &Value) -> Result<Placement, Error> {
+    pub fn from_json(json: &Value) -> Result<RequestedIdAndVersion, Error> {
         let [id, version] = ["id", "version"].map(|key| {
             (!json[key].is_null() && json[key] != 0 && json[key] != -1)
                 .then(|| positive(json, key))
                 .transpose()
         });
-        Ok(Placement { id: id?, version: version? })
+        Ok(RequestedIdAndVersion { id: id?, version: version? })
     }
 }
 
@@ -63,7 +63,7 @@ impl State {
         &self,
         subject: &str,
         schema: &Schema,
-        requested: Placement,
+        requested: RequestedIdAndVersion,
     ) -> Result<(Arc<Version>, Vec<Record>), Error> {
         subject::check(subject)?;
         self.check_writable(subject)?;
@@ -77,9 +77,11 @@ impl State {
             };
             return not_permitted(format!("Subject '{subject}' {rule}"));
         }
-        let shared = self.with_guid(guid).find(|known| known.context() == context && known.schema == *schema);
-        let id = requested.id.or(shared.map(|known| known.id)).or(self.last_used_id(context).checked_add(1));
-        let next = self.last_number(subject).checked_add(1);
+        let shared =
+            self.with_guid(guid).find(|existing| existing.context() == context && existing.schema == *schema);
+        let id =
+            requested.id.or(shared.map(|existing| existing.id)).or(self.last_used_id(context).checked_add(1));
+        let next = self.last_version_number(subject).checked_add(1);
         let Some((id, number)) = id.zip(requested.version.or(next)) else {
             return not_permitted(format!(
                 "The ids or versions of subject '{subject}' have reached {}",
@@ -90,7 +92,7 @@ impl State {
             return Err(Code::InvalidSchema
                 .with_message(format!("Version {number} is not the next version of subject '{subject}'")));
         }
-        let guid = self.with_id(context, id).next().map_or(guid, |known| known.guid);
+        let guid = self.with_id(context, id).next().map_or(guid, |existing| existing.guid);
         let (subject, schema) = (subject.into(), schema.clone());
         let version = Arc::new(Version {
             subject,
@@ -111,27 +113,27 @@ impl State {
             return Err(Code::InvalidSchema
                 .with_message(format!("Invalid reference: subject '{target}' version {number} is deleted")));
         }
-        let listing = (!context.is_empty() && !self.contexts.contains(context))
+        let context_record = (!context.is_empty() && !self.contexts.contains(context))
             .then(|| Record::Context(context.to_owned(), true));
-        let mut records = Vec::from_iter(listing);
-        if self.restores > self.skipped_restores {
+        let mut records = Vec::from_iter(context_record);
+        if self.restores > self.restores_with_skipped_ids {
             records.extend(
                 self.max_ids.keys().map(|context| Record::MaxId(context.clone(), self.last_used_id(context))),
             );
-            records.push(Record::Skipped(self.restores));
+            records.push(Record::IdsSkipped(self.restores));
         }
         records.push(Record::Schema(version.clone()));
         Ok((version, records))
     }
 
     /// The highest version number of a subject, soft-deleted versions included; 0 if it has none.
-    pub fn last_number(&self, subject: &str) -> i32 {
+    pub fn last_version_number(&self, subject: &str) -> i32 {
         self.versions_of(subject, DeletedFilter::Included).next_back().map_or(0, |last| last.number)
     }
 
     /// The highest id that this cluster, or one that it was restored from, may have issued.
     pub fn last_used_id(&self, context: &str) -> i32 {
-        let skipped = if self.max_ids.contains_key(context) { self.skipped_restores } else { 0 };
+        let skipped = if self.max_ids.contains_key(context) { self.restores_with_skipped_ids } else { 0 };
         self.max_id(context).saturating_add((self.restores - skipped).max(0).saturating_mul(IDS_PER_RESTORE))
     }
 
@@ -193,7 +195,7 @@ impl State {
             .versions_of(subject, if is_permanent { DeletedFilter::Only } else { DeletedFilter::Hidden })
             .collect();
         self.check_deletable(subject, &versions, is_permanent)?;
-        // It covers every version, so that it can replace an earlier one in compaction.
+        // A soft delete's record covers every version, so that it can replace an earlier one in compaction.
         let records = if is_permanent {
             self.removal_records(subject, &versions)
         } else {
@@ -210,10 +212,12 @@ impl State {
     ) -> Result<(), Error> {
         self.check_writable(subject)?;
         for version in versions {
-            let stays =
+            let is_retained =
                 |referrer: &&Arc<Version>| !versions.iter().any(|deleted| Arc::ptr_eq(deleted, referrer));
-            if let Some(referrer) =
-                self.referrers_of(version).filter(stays).find(|referrer| is_permanent || !referrer.is_deleted)
+            if let Some(referrer) = self
+                .referrers_of(version)
+                .filter(is_retained)
+                .find(|referrer| is_permanent || !referrer.is_deleted)
             {
                 let (number, id) = (version.number, referrer.id);
                 return Err(Code::Referenced.with_message(format!(
@@ -249,8 +253,8 @@ impl State {
             return Err(Code::ContextNotEmpty
                 .with_message(format!("Context '{}' has subjects", subject::context_name(prefix))));
         }
-        let listing = self.contexts.get(prefix).map(|prefix| Record::Context(prefix.clone(), false));
-        Ok(self.settings_tombstones(prefix).chain(listing).collect())
+        let context_record = self.contexts.get(prefix).map(|prefix| Record::Context(prefix.clone(), false));
+        Ok(self.settings_tombstones(prefix).chain(context_record).collect())
     }
 
     /// Sets the fields of a `PUT /config` request, and keeps the others.
@@ -309,16 +313,14 @@ fn check_delete_order(
     name: &str,
     is_deleted: bool,
     is_permanent: bool,
-    [repeated, premature]: [Code; 2],
+    [already_soft_deleted, not_soft_deleted]: [Code; 2],
 ) -> Result<(), Error> {
     match (is_deleted, is_permanent) {
-        (true, false) => Err(repeated.with_message(format!(
+        (true, false) => Err(already_soft_deleted.with_message(format!(
             "{name} is already soft-deleted. Set permanent=true to delete it permanently."
         ))),
-        (false, true) => {
-            Err(premature
-                .with_message(format!("{name} must be soft-deleted before it is deleted permanently.")))
-        }
+        (false, true) => Err(not_soft_deleted
+            .with_message(format!("{name} must be soft-deleted before it is deleted permanently."))),
         _ => Ok(()),
     }
 }

@@ -23,7 +23,7 @@ impl State {
         let missing = former.export().filter_map(|record| match &record {
             Record::Schema(version) if self.is_imported && version.id <= self.max_id(version.context()) => {
                 match self.with_id(version.context(), version.id).next() {
-                    Some(known) => (known.schema != version.schema).then(|| record.clone()),
+                    Some(existing) => (existing.schema != version.schema).then(|| record.clone()),
                     None => self.conflict(version).is_none().then(|| Record::Schema(version.soft_deleted())),
                 }
             }
@@ -41,7 +41,7 @@ impl State {
     /// Adjusts this state so that its import undoes no soft delete in `target`, replaces none of its
     /// settings, and changes none for the schemas that it has. Returns the scopes whose settings remain
     /// different.
-    pub fn yield_to(&mut self, target: &State) -> Vec<String> {
+    pub fn preserve_changes_in(&mut self, target: &State) -> Vec<String> {
         let is_deleted_in_target = |(key, version): &(&Key, &Arc<Version>)| {
             target.versions.get(*key).is_some_and(|existing| existing.is_deleted && existing.id == version.id)
         };

@@ -26,7 +26,7 @@ pub mod subject;
 mod transfer;
 
 pub use capacity::Overflow;
-pub use changes::Placement;
+pub use changes::RequestedIdAndVersion;
 pub use error::{Code, Error};
 pub use queries::{DeletedFilter, Selector};
 pub use record::Record;

@@ -28,7 +28,7 @@ static ESCAPES: [(u8, u8); 256] = {
 
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "camelCase")]
-struct Plain<'a> {
+struct VersionJson<'a> {
     deleted: bool,
     guid: &'a str,
     id: i32,
@@ -47,7 +47,7 @@ impl Version {
         if !schema.metadata.is_null() || !schema.rule_set.is_null() {
             return self.to_json().to_string();
         }
-        let mut plain = Plain {
+        let mut plain = VersionJson {
             deleted: self.is_deleted,
             guid: self.guid.hyphenated().encode_lower(&mut buffer),
             id: self.id,
@@ -57,7 +57,9 @@ impl Version {
             subject: &self.subject,
             version: self.number,
         };
-        let to_string = |plain: &Plain<'_>| serde_json::to_string(plain).expect("it has no maps");
+        let to_string = |plain: &VersionJson<'_>| {
+            serde_json::to_string(plain).expect("a struct without maps always serializes")
+        };
         put_text(&to_string(&plain), &schema.text).unwrap_or_else(|| {
             plain.schema = Cow::Borrowed(&schema.text);
             to_string(&plain)
@@ -69,7 +71,7 @@ impl Version {
     pub(super) fn from_plain(json: &[u8]) -> Option<Version> {
         let json = std::str::from_utf8(json).ok()?;
         let (text, rest) = take_text(json).unzip();
-        let plain = serde_json::from_str::<Plain<'_>>(rest.as_deref().unwrap_or(json))
+        let plain = serde_json::from_str::<VersionJson<'_>>(rest.as_deref().unwrap_or(json))
             .ok()
             .filter(|it| it.id > 0 && it.version > 0)?;
         Some(Version {

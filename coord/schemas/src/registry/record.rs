@@ -45,7 +45,7 @@ pub enum Record {
     /// The cluster has been restored this many times. The restore itself writes it.
     Restored(i32),
     /// Ids have jumped ahead for this many restores.
-    Skipped(i32),
+    IdsSkipped(i32),
     /// Changes nothing.
     Noop,
 }
@@ -74,7 +74,7 @@ impl Record {
             ("MAX_ID", _) => Record::MaxId(scope(), positive(value, "id")?),
             ("IMPORTED", _) => Record::Imported,
             ("RESTORED", _) => Record::Restored(positive(value, "restores")?),
-            ("SKIPPED", _) => Record::Skipped(positive(value, "restores")?),
+            ("SKIPPED", _) => Record::IdsSkipped(positive(value, "restores")?),
             _ => return Ok(None),
         }))
     }
@@ -125,7 +125,7 @@ impl Record {
             Record::MaxId(prefix, id) => (key("MAX_ID", prefix), json!({ "id": id })),
             Record::Imported => (key("IMPORTED", ""), json!({})),
             Record::Restored(count) => (key("RESTORED", ""), json!({ "restores": count })),
-            Record::Skipped(count) => (key("SKIPPED", ""), json!({ "restores": count })),
+            Record::IdsSkipped(count) => (key("SKIPPED", ""), json!({ "restores": count })),
             Record::Noop => (key("NOOP", ""), Value::Null),
         };
         (key, (!value.is_null()).then(|| value.to_string()))

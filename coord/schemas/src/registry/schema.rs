@@ -177,22 +177,22 @@ impl Schema {
         }
     }
 
-    /// Whether a lookup of `wanted` may find this schema. `completed` is `wanted` after
+    /// Whether a lookup of `query` may find this schema. `inherited_query` is `query` after
     /// [`Schema::inheriting`].
-    pub fn matches_apart_from_text(&self, wanted: &Schema, completed: &Schema) -> bool {
+    pub fn matches_apart_from_text(&self, query: &Schema, inherited_query: &Schema) -> bool {
         let matches = |field: fn(&Schema) -> &Value| {
-            field(wanted).is_null() || [field(wanted), field(completed)].contains(&field(self))
+            field(query).is_null() || [field(query), field(inherited_query)].contains(&field(self))
         };
         // Avro clients may send referenced types inline, and only some Protobuf clients reference the
         // built-in ones.
-        let is_inlined = self.format == Format::Avro && wanted.references.is_empty();
+        let is_inlined = self.format == Format::Avro && query.references.is_empty();
         let covers = |a: &Schema, b: &Schema| {
             b.references.iter().all(|it| a.references.contains(it) || crate::protobuf::is_built_in(&it.name))
         };
-        self.format == wanted.format
+        self.format == query.format
             && matches(|it| &it.metadata)
             && matches(|it| &it.rule_set)
-            && (is_inlined || covers(self, wanted) && covers(wanted, self))
+            && (is_inlined || covers(self, query) && covers(query, self))
     }
 
     /// An MD5 hash. It equals Confluent's for a schema without metadata and rules.

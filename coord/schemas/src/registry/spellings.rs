@@ -22,7 +22,10 @@ impl State {
     /// The candidates for another spelling of `schema` in a context: one version per id, highest id first,
     /// that has the same sketch and differs only in its text. Empty if `schema` itself has an id there.
     pub fn possible_spellings(&self, context: &str, schema: &Schema) -> Vec<Arc<Version>> {
-        if self.with_guid(schema.guid()).any(|known| known.context() == context && known.schema == *schema) {
+        if self
+            .with_guid(schema.guid())
+            .any(|existing| existing.context() == context && existing.schema == *schema)
+        {
             return Vec::new();
         }
         let index = self.sketches.get_or_init(|| {
@@ -32,10 +35,10 @@ impl State {
                 .collect()
         });
         let (sketch, references) = (sketch(schema), BTreeSet::from_iter(&schema.references));
-        let is_candidate = |known: &Schema| {
-            (known.format, &known.metadata, &known.rule_set)
+        let is_candidate = |existing: &Schema| {
+            (existing.format, &existing.metadata, &existing.rule_set)
                 == (schema.format, &schema.metadata, &schema.rule_set)
-                && BTreeSet::from_iter(&known.references) == references
+                && BTreeSet::from_iter(&existing.references) == references
         };
         let mut last_id = None;
         index

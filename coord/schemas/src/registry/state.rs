@@ -34,7 +34,7 @@ pub struct State {
     pub(super) max_ids: BTreeMap<String, i32>,
     pub(super) is_imported: bool,
     pub(super) restores: i32,
-    pub(super) skipped_restores: i32,
+    pub(super) restores_with_skipped_ids: i32,
     memory_bytes: usize,
 }
 
@@ -74,7 +74,7 @@ impl State {
             Record::MaxId(prefix, id) => self.raise_max_id(&prefix, id),
             Record::Imported => self.is_imported = true,
             Record::Restored(count) => self.restores = count,
-            Record::Skipped(count) => self.skipped_restores = count,
+            Record::IdsSkipped(count) => self.restores_with_skipped_ids = count,
             Record::Noop => {}
         }
     }

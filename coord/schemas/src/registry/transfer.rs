@@ -29,8 +29,9 @@ impl State {
     pub fn contains(&self, record: &Record) -> bool {
         match record {
             Record::Schema(new) => {
-                self.versions.get(&(new.subject.clone(), new.number)).is_some_and(|known| {
-                    (known.id, known.is_deleted, &known.schema) == (new.id, new.is_deleted, &new.schema)
+                self.versions.get(&(new.subject.clone(), new.number)).is_some_and(|existing| {
+                    (existing.id, existing.is_deleted, &existing.schema)
+                        == (new.id, new.is_deleted, &new.schema)
                 })
             }
             Record::Config(scope, config) => self.own_config(scope) == config.as_ref(),

@@ -7,7 +7,7 @@ use proptest::sample::{Index, select};
 use proptest::test_runner::RngSeed;
 use schemas::Format;
 use schemas::registry::{
-    Code, Mode, Overflow, Placement, Record, Reference, Schema, Selector, State, Version,
+    Code, Mode, Overflow, Record, Reference, RequestedIdAndVersion, Schema, Selector, State, Version,
 };
 use serde_json::json;
 
@@ -52,7 +52,7 @@ proptest! {
         let (mut state, mut log, mut meanings) = (State::default(), Vec::new(), BTreeMap::new());
         for (action, subject, number, flag) in steps {
             let decided = match action {
-                0 | 1 => state.register(subject, &schema(number), Placement::default()).map(|it| it.1),
+                0 | 1 => state.register(subject, &schema(number), RequestedIdAndVersion::default()).map(|it| it.1),
                 2 | 3 => state.delete_version(subject, Selector::Number(number), flag).map(|it| it.1),
                 4 => state.delete_subject(subject, flag).map(|it| it.1),
                 5 => state.set_mode(subject, Mode::ReadWrite, flag).map(|it| vec![it]),
@@ -78,7 +78,7 @@ proptest! {
 fn the_search_for_spellings_follows_changes_and_stays_in_its_context() {
     let json = |text: &str| Schema { format: Format::Json, text: text.to_owned(), ..Schema::default() };
     let register = |state: &mut State, subject, text| {
-        let (_, records) = state.register(subject, &json(text), Placement::default()).unwrap();
+        let (_, records) = state.register(subject, &json(text), RequestedIdAndVersion::default()).unwrap();
         records.into_iter().for_each(|record| state.replay(record));
     };
     let found = |state: &State, text| -> Vec<i32> {
@@ -100,7 +100,10 @@ fn the_search_for_spellings_follows_changes_and_stays_in_its_context() {
 #[test]
 fn ids_do_not_wrap_around() {
     let state = replayed([Record::MaxId(String::new(), i32::MAX)]);
-    assert_eq!(state.register("a", &schema(1), Placement::default()).unwrap_err().code, Code::NotPermitted);
+    assert_eq!(
+        state.register("a", &schema(1), RequestedIdAndVersion::default()).unwrap_err().code,
+        Code::NotPermitted
+    );
 }
 
 #[test]
@@ -109,7 +112,8 @@ fn ids_jump_ahead_once_after_a_restore() {
         replayed([Record::MaxId(String::new(), 7), Record::MaxId(":.c:".to_owned(), 3), Record::Restored(1)]);
     assert_eq!(["", ":.c:"].map(|context| state.last_used_id(context)), [100_007, 100_003]);
     for (subject, id) in [("a", 100_008), ("b", 100_009), (":.c:a", 100_004), (":.new:a", 100_001)] {
-        let (version, records) = state.register(subject, &schema(id), Placement::default()).unwrap();
+        let (version, records) =
+            state.register(subject, &schema(id), RequestedIdAndVersion::default()).unwrap();
         assert_eq!(version.id, id);
         records.into_iter().for_each(|record| state.replay(record));
     }
@@ -121,7 +125,8 @@ fn each_topic_leaves_a_quarter_of_the_capacity_to_the_next() {
     let (mut state, mut number) = (State::default(), 0);
     let mut fill = |subject: &str| loop {
         number += 1;
-        let (_, records) = state.register(subject, &schema(number), Placement::default()).unwrap();
+        let (_, records) =
+            state.register(subject, &schema(number), RequestedIdAndVersion::default()).unwrap();
         match state.check_capacity(&records, CAPACITY, &|_| false) {
             Ok(()) => records.into_iter().for_each(|record| state.replay(record)),
             Err(overflow) => break (overflow, (100 * state.memory_bytes()).div_ceil(CAPACITY)),
@@ -132,7 +137,7 @@ fn each_topic_leaves_a_quarter_of_the_capacity_to_the_next() {
     assert_eq!(fill("b-value"), (Overflow::Topic("b".to_owned()), 94));
     let largest: Vec<_> = state.largest_scopes(2).into_iter().map(|(subject, _)| subject).collect();
     assert_eq!(largest, ["a-value", "b-value"]);
-    let (_, records) = state.register("c", &schema(0), Placement::default()).unwrap();
+    let (_, records) = state.register("c", &schema(0), RequestedIdAndVersion::default()).unwrap();
     assert_eq!(state.check_capacity(&records, CAPACITY, &|_| false), Ok(()));
     assert_eq!(state.check_capacity(&records, CAPACITY / 2, &|_| false), Err(Overflow::Registry));
     assert_eq!(state.check_capacity(&[Record::Remove("a-value".to_owned(), 1)], 0, &|_| false), Ok(()));
@@ -145,7 +150,8 @@ fn the_topics_of_one_user_have_one_share_together() {
     let mut fill = |prefix: &str| loop {
         number += 1;
         let subject = format!("{prefix}{number}-value");
-        let (_, records) = state.register(&subject, &schema(number), Placement::default()).unwrap();
+        let (_, records) =
+            state.register(&subject, &schema(number), RequestedIdAndVersion::default()).unwrap();
         match state.check_capacity(&records, CAPACITY, &|topic| topic.starts_with(prefix)) {
             Ok(()) => records.into_iter().for_each(|record| state.replay(record)),
             Err(overflow) => break (overflow, (100 * state.memory_bytes()).div_ceil(CAPACITY)),
@@ -160,7 +166,8 @@ fn deleted_contexts_cannot_fill_the_registry() {
     const CAPACITY: usize = 1 << 20;
     let mut state = State::default();
     let mut register_and_delete = |subject: String| {
-        let (version, mut records) = state.register(&subject, &schema(0), Placement::default()).unwrap();
+        let (version, mut records) =
+            state.register(&subject, &schema(0), RequestedIdAndVersion::default()).unwrap();
         state.check_capacity(&records, CAPACITY, &|_| false)?;
         records.push(Record::Remove(subject, version.number));
         records.into_iter().for_each(|record| state.replay(record));

@@ -1,7 +1,7 @@
 //! A node's copy of the schema registry. It registers and deletes schemas through a random broker, and
 //! occasionally discards its state and reloads it.
 
-use schemas::registry::{Placement, Record, Replica, Schema, Selector};
+use schemas::registry::{Record, Replica, RequestedIdAndVersion, Schema, Selector};
 
 use super::{ClientBase, ClientEnv};
 use crate::message::{Request, Response};
@@ -50,7 +50,9 @@ impl SchemaRegistryClient {
         let decided = match env.random.below(5) {
             0 => state.delete_subject(&subject, is_permanent).map(|(_, records)| records),
             1 => state.delete_version(&subject, Selector::Latest, is_permanent).map(|(_, records)| records),
-            _ => state.register(&subject, &schema, Placement::default()).map(|(_, records)| records),
+            _ => state
+                .register(&subject, &schema, RequestedIdAndVersion::default())
+                .map(|(_, records)| records),
         };
         decided.unwrap_or_else(|_| vec![Record::Noop])
     }

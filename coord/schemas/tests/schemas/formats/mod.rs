@@ -38,7 +38,7 @@ fn assert_verdicts(parse: impl Fn(&str) -> ParsedSchema, table: &str) {
         let ((a, b), expected) =
             signs.iter().find_map(|(sign, reads)| Some((line.split_once(sign)?, *reads))).expect("a sign");
         let problems = [(a, b), (b, a)]
-            .map(|(reader, writer)| parse(reader).problems_reading(&parse(writer)).expect("a verdict"));
+            .map(|(reader, writer)| parse(reader).incompatibilities(&parse(writer)).expect("a verdict"));
         if problems.each_ref().map(Vec::is_empty) != expected {
             wrong.push(format!("{line}: {problems:?}"));
         }

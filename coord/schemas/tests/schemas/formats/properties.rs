@@ -56,7 +56,7 @@ proptest! {
         if let Ok(schema) = try_parse(format, &text, &[]) {
             let stored = parse(format, &schema.text(false)?);
             prop_assert_eq!(stored.text(true)?, schema.text(true)?);
-            prop_assert_eq!(stored.problems_reading(&schema)?, Vec::<String>::new());
+            prop_assert_eq!(stored.incompatibilities(&schema)?, Vec::<String>::new());
         }
     }
 

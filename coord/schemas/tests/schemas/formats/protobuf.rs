@@ -92,7 +92,7 @@ fn the_type_of_a_field_may_move_to_another_package() {
         let money = format!("package {package}; message Money {{ optional {units} units = 1; }}");
         try_parse(Protobuf, &text, &[("money.proto", &money)]).unwrap()
     };
-    let problems = |units| with("v2", units).problems_reading(&with("shop.v1", "int32")).unwrap().concat();
+    let problems = |units| with("v2", units).incompatibilities(&with("shop.v1", "int32")).unwrap().concat();
     assert_eq!(problems("int64"), "");
     assert!(problems("string").starts_with("FIELD_SCALAR_KIND_CHANGED at v2.Money.units"));
 }

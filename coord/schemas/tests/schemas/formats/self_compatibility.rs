@@ -19,7 +19,7 @@ fn check(format: Format, text: &str) -> Result<(), TestCaseError> {
     let text = text.trim_end_matches(|last: char| last.is_ascii_digit());
     let (schema, copy) = (parse(format, text), parse(format, &text.replace(DOC, "other")));
     for (reader, writer) in [(&schema, &schema), (&schema, &copy), (&copy, &schema)] {
-        prop_assert_eq!(reader.problems_reading(writer)?, Vec::<String>::new(), "{}", text);
+        prop_assert_eq!(reader.incompatibilities(writer)?, Vec::<String>::new(), "{}", text);
     }
     Ok(())
 }

@@ -1,7 +1,7 @@
 //! Tests that equivalent spellings of a schema, as written by hand, by serializers or by other registries,
 //! have the same identity.
 
-use schemas::registry::{Placement, Schema, State};
+use schemas::registry::{RequestedIdAndVersion, Schema, State};
 use schemas::{Format, ParsedSchema, Source};
 
 use super::parse;
@@ -19,7 +19,7 @@ fn assert_one_schema(format: Format, texts: &[&str]) {
     for stored in texts {
         let mut state = State::default();
         let (_, records) =
-            state.register("a", &schema(format!("{stored}\n\n")), Placement::default()).unwrap();
+            state.register("a", &schema(format!("{stored}\n\n")), RequestedIdAndVersion::default()).unwrap();
         records.into_iter().for_each(|record| state.replay(record));
         for text in texts {
             assert_eq!(shared_parts(format, [stored, text]), 3, "{stored} and {text}");

@@ -64,7 +64,7 @@ pub(crate) fn migrate(
     if is_copied || state.export().next().is_some() {
         let target = sources::from_cluster(target_client)
             .map_err(with_context("read the target's schema registry"))?;
-        warnings.extend(kept_settings(&state.yield_to(&target)));
+        warnings.extend(kept_settings(&state.preserve_changes_in(&target)));
         import(
             target_client,
             &state,
