@@ -125,7 +125,11 @@ impl Survivor {
                 members,
                 data: encode_entry(&records).into(),
             }),
-            JournalRecord::Vote(Vote { term: position.term, vote: BrokerId::NONE, commit: position.index }),
+            JournalRecord::Vote(Vote {
+                term: position.term,
+                voted_for: BrokerId::NONE,
+                commit: position.index,
+            }),
         ]
     }
 }

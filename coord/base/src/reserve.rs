@@ -54,7 +54,7 @@ struct Ledger {
     /// The bytes that each principal has added since the pool was last less than half full.
     accounts: BTreeMap<Principal, Account>,
     /// The part of the reserve that is in use.
-    drawn: usize,
+    reserve_used: usize,
 }
 
 #[derive(Debug, Default)]
@@ -85,7 +85,7 @@ impl Reserve {
         usage: impl FnOnce() -> Option<GroupUsage>,
     ) -> bool {
         let MemoryRequest { bytes, used, limit, admitted_up_to, size_max, group_id } = request;
-        let Ledger { accounts, drawn } = &mut *self.0.borrow_mut();
+        let Ledger { accounts, reserve_used } = &mut *self.0.borrow_mut();
         if used < limit / 2 {
             accounts.clear();
         }
@@ -101,16 +101,16 @@ impl Reserve {
         let account = accounts.entry(principal.clone()).or_default();
         let group = group_id.map(|id| BuildHasherDefault::<DefaultHasher>::default().hash_one(id));
         let released = group.and_then(|group| Some(account.credit(group, usage()?))).unwrap_or(0);
-        *drawn = drawn.saturating_sub(released).min(used.saturating_sub(limit));
+        *reserve_used = reserve_used.saturating_sub(released).min(used.saturating_sub(limit));
         let added = account.added.saturating_add(bytes);
         if !fits {
             if added > limit / ALLOWANCE_DIVISOR
-                || *drawn + bytes > limit / RESERVE_DIVISOR
+                || *reserve_used + bytes > limit / RESERVE_DIVISOR
                 || needed > size_max
             {
                 return false;
             }
-            *drawn += bytes;
+            *reserve_used += bytes;
         }
         account.added = added;
         if let Some(charge) = group.and_then(|group| account.by_group.get_mut(&group)) {

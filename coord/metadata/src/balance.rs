@@ -194,7 +194,7 @@ impl<'a> Plan<'a> {
 
     /// Each `(difference, from, to)` for which `amount(from)` is at least `amount(to)`, the largest
     /// difference first.
-    fn unequal_pairs(&self, amount: impl Fn(i32) -> u64) -> Vec<(u64, i32, i32)> {
+    fn pairs_by_difference(&self, amount: impl Fn(i32) -> u64) -> Vec<(u64, i32, i32)> {
         let brokers = || self.racks.keys().copied();
         let pairs = brokers().flat_map(|from| brokers().map(move |to| (from, to)));
         let mut pairs: Vec<_> =
@@ -223,7 +223,7 @@ impl<'a> Plan<'a> {
     /// Moves one replica if that evens out the counts. Prefers the least evenly spread topic, then the size
     /// that best evens out disk use.
     fn even_out_replicas(&mut self) -> bool {
-        let pairs = self.unequal_pairs(|id| self.assigned[&id].len() as u64);
+        let pairs = self.pairs_by_difference(|id| self.assigned[&id].len() as u64);
         let step = pairs.into_iter().take_while(|(difference, ..)| *difference > 1).find_map(
             |(difference, from, to)| {
                 let ideal_bytes = self.bytes[&from].saturating_sub(self.bytes[&to]) / difference;
@@ -249,20 +249,23 @@ impl<'a> Plan<'a> {
 
     /// Exchanges one large replica for a small one, if that helps enough to be worth copying both.
     fn even_out_bytes(&mut self) -> bool {
-        let step = self.unequal_pairs(|id| self.bytes[&id]).into_iter().find_map(|(difference, from, to)| {
-            let tolerance =
-                DISK_TOLERANCE_BYTES.max((self.bytes[&from] as f64 * DISK_TOLERANCE_RATIO) as u64);
-            if difference <= tolerance {
-                return None;
-            }
-            let small = self.movable(to, from).min_by_key(|index| self.partitions[*index].bytes)?;
-            let remaining_difference = |large: &usize| {
-                difference
-                    .abs_diff(2 * self.partitions[*large].bytes.saturating_sub(self.partitions[small].bytes))
-            };
-            let large = self.movable(from, to).min_by_key(remaining_difference)?;
-            (remaining_difference(&large) + tolerance / 10 < difference).then_some((large, small, from, to))
-        });
+        let step =
+            self.pairs_by_difference(|id| self.bytes[&id]).into_iter().find_map(|(difference, from, to)| {
+                let tolerance =
+                    DISK_TOLERANCE_BYTES.max((self.bytes[&from] as f64 * DISK_TOLERANCE_RATIO) as u64);
+                if difference <= tolerance {
+                    return None;
+                }
+                let small = self.movable(to, from).min_by_key(|index| self.partitions[*index].bytes)?;
+                let remaining_difference = |large: &usize| {
+                    difference.abs_diff(
+                        2 * self.partitions[*large].bytes.saturating_sub(self.partitions[small].bytes),
+                    )
+                };
+                let large = self.movable(from, to).min_by_key(remaining_difference)?;
+                (remaining_difference(&large) + tolerance / 10 < difference)
+                    .then_some((large, small, from, to))
+            });
         let Some((large, small, from, to)) = step else { return false };
         self.relocate(large, from, to);
         self.relocate(small, to, from);

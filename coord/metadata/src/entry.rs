@@ -97,7 +97,7 @@ impl MetadataRecord {
             MetadataRecord::RegisterBroker(broker) if !broker.log_dirs.paths.is_empty() => {
                 return PATHS_BROKER_VERSION;
             }
-            MetadataRecord::RegisterBroker(broker) if broker.log_dirs.has_extras() => {
+            MetadataRecord::RegisterBroker(broker) if broker.log_dirs.has_secondary_directories() => {
                 return DIRECTORIES_BROKER_VERSION;
             }
             MetadataRecord::RegisterBroker(broker) if broker.shards > 0 => return SHARDED_BROKER_VERSION,

@@ -29,7 +29,7 @@ pub struct LogDirs {
 
 impl LogDirs {
     /// Whether there is any directory besides the primary one.
-    pub fn has_extras(&self) -> bool {
+    pub fn has_secondary_directories(&self) -> bool {
         !self.online.is_empty() || !self.offline.is_empty()
     }
 

@@ -528,7 +528,7 @@ impl PartitionImage {
         };
         let eligible_leader_replicas: Box<[BrokerId]> =
             self.replicas.iter().copied().filter(eligible).collect();
-        let was_known = |id: &BrokerId| {
+        let is_last_known_eligible = |id: &BrokerId| {
             lost_data == Some(*id) && was_complete(id)
                 || contains(&before.last_known_eligible_leader_replicas, id)
         };
@@ -537,7 +537,7 @@ impl PartitionImage {
             .iter()
             .copied()
             .filter(|id| {
-                was_known(id)
+                is_last_known_eligible(id)
                     && !contains(&self.in_sync_replicas, id)
                     && !eligible_leader_replicas.contains(id)
             })

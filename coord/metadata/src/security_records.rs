@@ -170,7 +170,7 @@ pub(super) fn decode_token(r: &mut Reader<'_>) -> Result<(DelegationToken, bool)
         renewers,
         issued_ms: r.i64("issue time")?,
         expires_ms: r.i64("expiry time")?,
-        max_timestamp_ms: r.i64("end")?,
+        max_timestamp_ms: r.i64("maximum timestamp")?,
     };
     Ok((token, r.bool("removed")?))
 }

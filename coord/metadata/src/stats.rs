@@ -35,7 +35,7 @@ pub struct ClusterStats {
     /// Partitions without a leader.
     pub offline: usize,
     /// Partitions that are not led by their preferred replica.
-    pub not_preferred: usize,
+    pub preferred_replica_imbalance: usize,
 }
 
 pub fn broker_partition_stats(
@@ -79,7 +79,8 @@ pub fn cluster_stats(image: &MetadataImage) -> ClusterStats {
     }
     for partition in image.topics().flat_map(|topic| &topic.partitions) {
         stats.offline += usize::from(!partition.leader.is_some());
-        stats.not_preferred += usize::from(partition.replicas.first() != Some(&partition.leader));
+        stats.preferred_replica_imbalance +=
+            usize::from(partition.replicas.first() != Some(&partition.leader));
     }
     stats
 }
@@ -163,7 +164,7 @@ mod tests {
             topics: 1,
             partitions: 6,
             offline: 1,
-            not_preferred: 2,
+            preferred_replica_imbalance: 2,
         };
         assert_eq!(cluster_stats(&image()), expected);
     }

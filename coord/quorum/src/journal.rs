@@ -42,14 +42,14 @@ pub struct Vote {
     /// The latest term that the node has seen.
     pub term: u64,
     /// The candidate that it voted for in that term, or [`BrokerId::NONE`].
-    pub vote: BrokerId,
+    pub voted_for: BrokerId,
     /// An index up to which everything is known to be committed.
     pub commit: u64,
 }
 
 impl Default for Vote {
     fn default() -> Self {
-        Vote { term: 0, vote: BrokerId::NONE, commit: 0 }
+        Vote { term: 0, voted_for: BrokerId::NONE, commit: 0 }
     }
 }
 
@@ -80,7 +80,7 @@ impl JournalRecord {
             JournalRecord::Vote(vote) => {
                 w.u8(0);
                 w.i64(vote.term as i64);
-                w.i32(vote.vote.0);
+                w.i32(vote.voted_for.0);
                 w.i64(vote.commit as i64);
             }
             JournalRecord::Entry(entry) => {
@@ -104,7 +104,7 @@ impl JournalRecord {
         let record = match r.u8("journal record kind")? {
             0 => JournalRecord::Vote(Vote {
                 term: decode_unsigned(&mut r, "term")?,
-                vote: BrokerId(r.i32("vote")?),
+                voted_for: BrokerId(r.i32("vote")?),
                 commit: decode_unsigned(&mut r, "commit")?,
             }),
             1 => JournalRecord::Entry(decode_entry(&mut r)?),
@@ -264,7 +264,7 @@ mod tests {
 
     #[test]
     fn records_round_trip_and_every_truncation_is_an_error() {
-        let vote = Vote { term: 3, vote: BrokerId(2), commit: 7 };
+        let vote = Vote { term: 3, voted_for: BrokerId(2), commit: 7 };
         let mut records = bootstrap(&[BrokerId(1), BrokerId(2)], Bytes::from_static(b"image"));
         records.extend([JournalRecord::Vote(vote), JournalRecord::Vote(Vote::default()), entry(3, 4)]);
         for record in records {

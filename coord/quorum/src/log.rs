@@ -38,7 +38,7 @@ pub(super) fn members(conf_state: &ConfState) -> Members {
 }
 
 pub(super) fn from_hard_state(state: &HardState) -> Vote {
-    Vote { term: state.term, vote: broker_id(state.vote), commit: state.commit }
+    Vote { term: state.term, voted_for: broker_id(state.vote), commit: state.commit }
 }
 
 pub(super) fn to_raft_entry(entry: &LogEntry) -> Entry {
@@ -105,7 +105,7 @@ impl Log {
         let vote = recovered.vote;
         let state = HardState {
             term: vote.term,
-            vote: if vote.vote.is_some() { raft_id(vote.vote) } else { 0 },
+            vote: if vote.voted_for.is_some() { raft_id(vote.voted_for) } else { 0 },
             commit: vote.commit.min(snapshot.position.index + entries.len() as u64),
             ..HardState::default()
         };

@@ -406,7 +406,7 @@ impl QuorumNode {
 
     /// Reports that a [`Persist`] and all earlier ones are durable.
     pub fn on_persisted(&mut self, number: u64) {
-        assert!(number <= self.last_issued_persist, "record {number} was never issued");
+        assert!(number <= self.last_issued_persist, "persist request {number} was never issued");
         self.last_durable_persist = self.last_durable_persist.max(number);
     }
 

@@ -144,9 +144,9 @@ impl Replica {
         let State::Leader(leader) = &mut self.state else { return };
         let tiered_end = leader.tiered_end;
         let Some(progress) = leader.follower_mut(from) else { return };
-        let checks_incarnation = !self.config.planted.has(PlantedBug::BrokerEpochNotChecked);
+        let checks_broker_epoch = !self.config.planted.has(PlantedBug::BrokerEpochNotChecked);
         if reply.leader_epoch != self.leader_epoch
-            || checks_incarnation && reply.broker_epoch != progress.broker.broker_epoch
+            || checks_broker_epoch && reply.broker_epoch != progress.broker.broker_epoch
         {
             return;
         }
@@ -259,8 +259,8 @@ impl Replica {
                 // Below the minimum ISR, waiting for chunk verification would let a bucket outage block
                 // producers. The replica being replaced still keeps its records until their chunks are
                 // verified.
-                let may_wait = !leader.has_verified_chunks && !is_under_min_isr;
-                match may_wait && leader.replacement_replicas.contains(&id) {
+                let needs_verification = !leader.has_verified_chunks && !is_under_min_isr;
+                match needs_verification && leader.replacement_replicas.contains(&id) {
                     true => leader.awaits_verification = true,
                     false => additions.push(id),
                 }

@@ -15,7 +15,7 @@ const PURGE_INTERVAL_MS: i64 = 1_000;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Rejection {
     /// The previous push was too recent.
-    Early,
+    TooEarly,
     /// The instance has sent its terminating push.
     Terminated,
     /// Another principal uses this instance id.
@@ -64,7 +64,7 @@ impl Admission {
             Some(last)
                 if last.subscription_id == subscription_id && now < last.next_allowed && !is_terminating =>
             {
-                return Err(Rejection::Early);
+                return Err(Rejection::TooEarly);
             }
             Some(_) => {}
         }
@@ -96,7 +96,7 @@ mod tests {
         let mut admission = Admission::new(1);
         for (now_ms, id, user, subscription_id, is_terminating, expected) in [
             (0, 1, "ann", 1, false, Ok(())),
-            (499, 1, "ann", 1, false, Err(Rejection::Early)),
+            (499, 1, "ann", 1, false, Err(Rejection::TooEarly)),
             (500, 1, "ann", 1, false, Ok(())),
             (501, 1, "ann", 2, false, Ok(())),
             (502, 1, "bob", 2, true, Err(Rejection::OtherPrincipal)),

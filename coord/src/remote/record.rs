@@ -36,7 +36,7 @@ pub enum Command {
     /// when the restore point was taken.
     Discard(u64),
 }
-storage::wire_enum!(Command: 0 Describe, 1 Open(new), 2 Update(new, garbage), 3 Remove(known), 4 Clone(topic, generation), 5 Import(new), 6 Discard(generation));
+storage::wire_enum!(Command: 0 Describe, 1 Open(new), 2 Update(new, garbage), 3 Remove(expected), 4 Clone(topic, generation), 5 Import(new), 6 Discard(generation));
 
 impl Document for Command {
     const MAGIC: [u8; 4] = *b"CMND";

@@ -32,7 +32,7 @@ pub enum Step {
     /// log.
     AbortTransactions(TopicIdPartition),
 }
-wire_enum!(Step: 0 Prepare, 1 Pause(ms), 2 CutInternal, 3 CutData, 4 Resume, 5 Pack(order), 6 Abandon, 7 Fill(offset), 8 Flush(topic), 9 AbortTransactions(id));
+wire_enum!(Step: 0 Prepare, 1 Pause(ms), 2 CutInternal, 3 CutData, 4 Resume, 5 Pack(request), 6 Abandon, 7 Fill(offset), 8 Flush(topic), 9 AbortTransactions(id));
 
 impl Document for Step {
     const MAGIC: [u8; 4] = *b"STEP";

@@ -164,9 +164,10 @@ impl SharePartition {
     /// The maximum number of a batch's records that may become in-flight. Starts the delivery delay if the
     /// batch is too recent.
     fn admit(&mut self, batch: &Batch, budget: &FetchBudget, now: Now) -> i64 {
-        let early_ms = batch.timestamp_ms.saturating_add(self.config.delay_ms).saturating_sub(now.wall.0);
-        if self.config.delay_ms > 0 && early_ms > 0 {
-            self.delay(self.states.end(), now.monotonic + early_ms.min(DELAY_CHECK_MS));
+        let remaining_delay_ms =
+            batch.timestamp_ms.saturating_add(self.config.delay_ms).saturating_sub(now.wall.0);
+        if self.config.delay_ms > 0 && remaining_delay_ms > 0 {
+            self.delay(self.states.end(), now.monotonic + remaining_delay_ms.min(DELAY_CHECK_MS));
         }
         match self.capacity() {
             capacity if capacity <= 0 || budget.is_strict => capacity,

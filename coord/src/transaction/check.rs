@@ -30,7 +30,7 @@ impl TransactionCoordinator {
         let has_timer =
             |timer: fn(Rc<str>) -> Timer| self.timers.deadline_ms(&timer(Rc::clone(id))).is_some();
         let is_ongoing = transaction.state == TransactionState::Ongoing;
-        let is_prepared = transaction.state.prepared().is_some();
+        let is_prepared = transaction.state.prepared_outcome().is_some();
 
         assert!(transaction.producer.id >= 0 && transaction.producer.epoch >= 0, "{id}: {entry:?}");
         assert!(

@@ -147,7 +147,7 @@ impl TransactionCoordinator {
             return Output::reply(token, self.verify(id, *producer, partitions));
         }
         if let Some((id, entry)) = self.ids.get_key_value(id)
-            && entry.transaction.state.prepared().is_some()
+            && entry.transaction.state.prepared_outcome().is_some()
         {
             let id = Rc::clone(id);
             return self.wait(id, request, token, deadline_ms);
@@ -212,7 +212,7 @@ impl TransactionCoordinator {
     fn poll_waiters(&mut self, id: &Rc<str>) -> Output {
         let now_ms = self.now.monotonic;
         let Some(entry) = self.ids.get_mut(id) else { return Output::default() };
-        if entry.transaction.state.prepared().is_none() {
+        if entry.transaction.state.prepared_outcome().is_none() {
             return self.resume_waiters(id);
         }
         let (expired, waiters) = std::mem::take(&mut entry.waiters)
@@ -253,8 +253,8 @@ impl TransactionCoordinator {
         let oldest_ms = self.now.validated.0 - self.config.transactional_id_expiration_ms;
         let is_idle = |entry: &&Entry| {
             let transaction = &entry.transaction;
-            let is_inactive =
-                transaction.state != TransactionState::Ongoing && transaction.state.prepared().is_none();
+            let is_inactive = transaction.state != TransactionState::Ongoing
+                && transaction.state.prepared_outcome().is_none();
             is_inactive && entry.waiters.is_empty() && transaction.updated_ms.0 <= oldest_ms
         };
         let idle = self.ids.iter().filter(|(_, entry)| is_idle(entry)).map(|(id, _)| id.to_string());
@@ -306,7 +306,7 @@ impl Coordinator for TransactionCoordinator {
         });
         entry.is_superseded = false;
         entry.transaction = transaction.clone();
-        entry.pending_markers = match transaction.state.prepared() {
+        entry.pending_markers = match transaction.state.prepared_outcome() {
             Some(_) => transaction.partitions.clone(),
             None => Partitions::new(),
         };
@@ -381,7 +381,7 @@ impl Coordinator for TransactionCoordinator {
             let Some((id, _)) = self.ids.get_key_value(record.transactional_id.as_str()) else { continue };
             let (id, retry_at_ms) = (Rc::clone(id), now.monotonic + APPEND_BACKOFF_MS);
             let entry = self.ids.get_mut(&id).expect("looked up above");
-            if entry.transaction.state.prepared().is_some() {
+            if entry.transaction.state.prepared_outcome().is_some() {
                 self.timers.schedule(Timer::Completion(id), retry_at_ms);
                 continue;
             }

@@ -29,7 +29,7 @@ impl TransactionCoordinator {
         self.check_id(id);
         let Some(entry) = self.ids.get_mut(id) else { return Output::default() };
         // Ignore a late confirmation for a completed transaction.
-        if entry.transaction.producer != producer || entry.transaction.state.prepared().is_none() {
+        if entry.transaction.producer != producer || entry.transaction.state.prepared_outcome().is_none() {
             return Output::default();
         }
         for (topic, written) in partitions {
@@ -57,7 +57,7 @@ impl TransactionCoordinator {
     ) -> Output {
         if let Some(entry) = self.ids.get_mut(id)
             && entry.transaction.producer == producer
-            && entry.transaction.state.prepared().is_some()
+            && entry.transaction.state.prepared_outcome().is_some()
         {
             entry.is_superseded = true;
         }
@@ -66,7 +66,8 @@ impl TransactionCoordinator {
 
     /// Whether the transaction is prepared and has no pending markers.
     pub(super) fn all_markers_written(&self, id: &str) -> bool {
-        let is_prepared = |entry: &&super::coordinator::Entry| entry.transaction.state.prepared().is_some();
+        let is_prepared =
+            |entry: &&super::coordinator::Entry| entry.transaction.state.prepared_outcome().is_some();
         self.ids.get(id).filter(is_prepared).is_some_and(|entry| entry.pending_markers.is_empty())
     }
 
@@ -120,7 +121,7 @@ impl TransactionCoordinator {
         transaction: &Transaction,
         partitions: Partitions,
     ) -> Option<Marker> {
-        let is_commit = transaction.state.prepared()?;
+        let is_commit = transaction.state.prepared_outcome()?;
         (!partitions.is_empty()).then_some(Marker {
             transactional_id: id.to_owned(),
             producer: transaction.producer,

@@ -44,7 +44,7 @@ impl TransactionCoordinator {
     }
 
     /// The ids whose open transaction includes this partition.
-    pub fn open_in(&self, topic: &str, partition: i32) -> Vec<String> {
+    pub fn ids_with_open_transaction(&self, topic: &str, partition: i32) -> Vec<String> {
         let includes = |transaction: &super::state::Transaction| {
             transaction.state == TransactionState::Ongoing
                 && transaction.partitions.get(topic).is_some_and(|indexes| indexes.contains(&partition))
@@ -60,7 +60,7 @@ impl TransactionCoordinator {
     pub fn committing(&self) -> impl Iterator<Item = i64> {
         let transactions = self.ids.values().map(|entry| &entry.transaction);
         transactions
-            .filter(|transaction| transaction.state.prepared() == Some(true))
+            .filter(|transaction| transaction.state.prepared_outcome() == Some(true))
             .map(|transaction| transaction.producer.id)
     }
 

@@ -57,7 +57,7 @@ impl TransactionState {
     }
 
     /// The outcome of a prepared transaction (`true` for commit), or `None` in any other state.
-    pub fn prepared(self) -> Option<bool> {
+    pub fn prepared_outcome(self) -> Option<bool> {
         match self {
             TransactionState::PrepareCommit => Some(true),
             TransactionState::PrepareAbort => Some(false),

@@ -203,8 +203,8 @@ impl Transactions {
             // because a partition is ahead of the coordinator. That requires losing committed data, which
             // must not happen while this check applies.
             if let Some(before) = self.states.insert(transactional_id, current.clone())
-                && before.state.prepared().is_some()
-                && current.state.prepared().is_some()
+                && before.state.prepared_outcome().is_some()
+                && current.state.prepared_outcome().is_some()
                 && (before.producer.id, before.started_ms) == (current.producer.id, current.started_ms)
             {
                 return Err(format!("a transaction is decided twice: {before:?}, then {current:?}"));

@@ -12,8 +12,8 @@ use coord::metadata::decide::{
     AlterConfigs, AlterCredential, AlterQuotas, ClusterView, ConfigRules, CreatePartitions,
     CreatePartitionsReply, CreateTopicsOptions, CreateTopicsReply, CreatedTopic, CredentialOutcomes,
     DeleteTopicsReply, ElectionType, FORMAT_VERSION, FeatureUpdate, NewTopic, ProducerIdBlock, Reassignment,
-    TokenChange, TopicSelector, allocate_producer_ids, alter_credentials as decide_alter_credentials,
-    alter_quotas as decide_alter_quotas, alter_replica_configs as decide_alter_configs,
+    TokenChange, TopicSelector, allocate_producer_ids, alter_configs_and_partitions as decide_alter_configs,
+    alter_credentials as decide_alter_credentials, alter_quotas as decide_alter_quotas,
     alter_token as decide_alter_token, check_reassignment, create_acls as decide_create_acls,
     create_partitions as decide_create_partitions, create_token as decide_create_token,
     create_topics as decide_create_topics, delete_acls as decide_delete_acls,
@@ -103,7 +103,7 @@ fn tiering_rules(shard: &impl DataHost) -> coord::metadata::decide::TieringRules
         is_allowed: shard.config().allows_tiering(),
         retention_ms: defaults.retention_ms,
         retention_bytes: defaults.retention_bytes,
-        compacts: defaults.cleanup_compact,
+        is_compacted_by_default: defaults.cleanup_compact,
     }
 }
 

@@ -243,7 +243,7 @@ mod tests {
         assert_eq!(replay_legacy_format(&legacy).unwrap().cluster_id(), Uuid::from_u128(1));
         let position = LogPosition { term: 3, index: 9 };
         let entry = |data| JournalRecord::Entry(LogEntry { position, kind: EntryKind::Data, data });
-        let vote = |term, commit| JournalRecord::Vote(Vote { term, vote: BrokerId(1), commit });
+        let vote = |term, commit| JournalRecord::Vote(Vote { term, voted_for: BrokerId(1), commit });
         let mut records = bootstrap(&[BrokerId(1)], legacy[0].clone());
         records.extend([entry(legacy[0].clone()), vote(0, 0), vote(1, 7), vote(u64::from(u32::MAX), 1)]);
         for record in records {

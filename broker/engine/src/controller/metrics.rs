@@ -107,7 +107,7 @@ fn collect_cluster<H: ControllerHost>(shard: &Rc<H>, samples: &mut Samples) {
         (
             "preferred_replica_imbalance_count",
             "Number of partitions whose leader is not the preferred replica.",
-            counts.not_preferred,
+            counts.preferred_replica_imbalance,
         ),
     ];
     for (name, help, count) in gauges {

@@ -13,8 +13,8 @@ use broker_transport::cluster::CLUSTER_LISTENER;
 use coord::CoordError;
 use coord::metadata::decide::{
     BrokerHeartbeat, FORMAT_VERSION, RegisterBroker, allocate_producer_ids, alter_partitions,
-    broker_heartbeat, move_leaders_off_full_disks, reconcile_directories, register_node_directory,
-    register_replica_broker, report_replicas, set_replica_directory,
+    broker_heartbeat, move_leaders_off_full_disks, reconcile_directories, register_cluster_broker,
+    register_node_directory, report_replicas, set_replica_directory,
 };
 use coord::metadata::{
     Decision, Endpoint, IsrProposal, LogDirs, NodeDirectory, PRIMARY_DIRECTORY, PartitionImage,
@@ -169,7 +169,7 @@ impl<'a, H: ControllerHost> BrokerCall<'a, H> {
                         // The broker records the restore, and then registers again as new.
                         return Ok(Decision::unchanged(Err(ErrorCode::INVALID_REGISTRATION)));
                     }
-                    let mut decision = register_replica_broker(view, command, is_intact, !is_new)?;
+                    let mut decision = register_cluster_broker(view, command, is_intact, !is_new)?;
                     // The directory's records go last, because the broker epoch is the offset of the
                     // decision's first record.
                     if let Some(node) = directory {
@@ -303,7 +303,7 @@ impl<'a, H: ControllerHost> BrokerCall<'a, H> {
             Ok(reply) => BrokerHeartbeatResponse {
                 is_caught_up: reply.is_caught_up,
                 is_fenced: reply.is_fenced,
-                should_shut_down: reply.may_stop,
+                should_shut_down: reply.should_shut_down,
                 ..Default::default()
             },
             Err(error) => BrokerHeartbeatResponse { error_code: error.code(), ..Default::default() },

@@ -288,7 +288,7 @@ async fn create<H: MetadataHost>(host: &Rc<H>, specs: Vec<PartitionSpec>) -> Res
     for spec in specs {
         if host.store().partition(&spec.id()).is_none() {
             // The metadata may have switched to a copy that a move has staged in this directory.
-            let may_have_moved = host.log_dirs().has_extras();
+            let may_have_moved = host.log_dirs().has_secondary_directories();
             let adopted = if may_have_moved { host.store().adopt_staged(&spec).await? } else { None };
             let log = match adopted {
                 Some(log) => log,

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use coord::config::TopicDefaults;
 use coord::metadata::decide::{
     ClusterView, CreateTopicsOptions, NewTopic, RegisterBroker, alter_partitions, create_topics,
-    fence_broker, move_leaders_off_full_disks, register_replica_broker, unfence_broker,
+    fence_broker, move_leaders_off_full_disks, register_cluster_broker, unfence_broker,
 };
 use coord::metadata::{DecideContext, IsrProposal, MetadataImage, MetadataRecord};
 use coord::planted::Planted;
@@ -342,7 +342,7 @@ impl Cluster {
             shards: 1,
             log_dirs: Default::default(),
         };
-        let registered = register_replica_broker(self.view(), command, true, true).unwrap();
+        let registered = register_cluster_broker(self.view(), command, true, true).unwrap();
         let broker_epoch = registered.reply;
         self.replay(registered.records);
         host.replicas.on_registered(ReplicaConfig {

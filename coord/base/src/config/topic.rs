@@ -27,7 +27,7 @@ const HOUR_IN_MS: i64 = 3_600_000;
 
 const LEVELS_UNSUPPORTED: &str = "this broker version supports only the default compression level";
 
-const fn server(name: &'static str) -> ServerSynonym {
+const fn synonym(name: &'static str) -> ServerSynonym {
     ServerSynonym { name, factor: 1 }
 }
 
@@ -39,7 +39,7 @@ pub static TOPIC_CONFIGS: &[ConfigDefinition] = &[
         default: "delete",
         validator: Validator::ListOf(&["compact", "delete"]),
         importance: Medium,
-        synonyms: &[server("log.cleanup.policy")],
+        synonyms: &[synonym("log.cleanup.policy")],
         support: Support::Full,
         documentation: "The cleanup policy for old segments. \"delete\" removes segments that exceed the retention time or \
              size; \"compact\" retains the latest record for each key. Both can be combined. With an empty list, \
@@ -51,7 +51,7 @@ pub static TOPIC_CONFIGS: &[ConfigDefinition] = &[
         default: "-1",
         validator: Validator::Level(1, 9),
         importance: Medium,
-        synonyms: &[server("compression.gzip.level")],
+        synonyms: &[synonym("compression.gzip.level")],
         support: Support::Only(&[], LEVELS_UNSUPPORTED),
         documentation: "The compression level used when compression.type is \"gzip\"; -1 selects the library's default.",
     },
@@ -61,7 +61,7 @@ pub static TOPIC_CONFIGS: &[ConfigDefinition] = &[
         default: "9",
         validator: Validator::Between(1, 17),
         importance: Medium,
-        synonyms: &[server("compression.lz4.level")],
+        synonyms: &[synonym("compression.lz4.level")],
         support: Support::Only(&[], LEVELS_UNSUPPORTED),
         documentation: "The compression level used when compression.type is \"lz4\".",
     },
@@ -71,7 +71,7 @@ pub static TOPIC_CONFIGS: &[ConfigDefinition] = &[
         default: "producer",
         validator: Validator::OneOf(&["uncompressed", "zstd", "lz4", "snappy", "gzip", "producer"]),
         importance: Medium,
-        synonyms: &[server("compression.type")],
+        synonyms: &[synonym("compression.type")],
         support: Support::Full,
         documentation: "The compression codec for stored record batches. \"producer\" retains the codec set by the producer; \
              with any other value, the broker recompresses batches that use a different codec.",
@@ -82,7 +82,7 @@ pub static TOPIC_CONFIGS: &[ConfigDefinition] = &[
         default: "3",
         validator: Validator::Between(-131_072, 22),
         importance: Medium,
-        synonyms: &[server("compression.zstd.level")],
+        synonyms: &[synonym("compression.zstd.level")],
         support: Support::Only(&[], LEVELS_UNSUPPORTED),
         documentation: "The compression level used when compression.type is \"zstd\".",
     },
@@ -132,7 +132,7 @@ pub static TOPIC_CONFIGS: &[ConfigDefinition] = &[
         default: DAY_MS,
         validator: Validator::AtLeast(0),
         importance: Medium,
-        synonyms: &[server("log.cleaner.delete.retention.ms")],
+        synonyms: &[synonym("log.cleaner.delete.retention.ms")],
         support: Support::Full,
         documentation: "How long a compacted topic retains tombstones. A consumer that reads the topic from the beginning must \
              finish within this time to see every deletion.",
@@ -153,7 +153,7 @@ pub static TOPIC_CONFIGS: &[ConfigDefinition] = &[
         default: "60000",
         validator: Validator::AtLeast(0),
         importance: Medium,
-        synonyms: &[server("log.segment.delete.delay.ms")],
+        synonyms: &[synonym("log.segment.delete.delay.ms")],
         support: Support::Satisfied(
             "the file of a deleted segment is released when its last reader finishes, so no delay is needed",
         ),
@@ -165,7 +165,7 @@ pub static TOPIC_CONFIGS: &[ConfigDefinition] = &[
         default: LONG_MAX,
         validator: Validator::AtLeast(1),
         importance: Medium,
-        synonyms: &[server("log.flush.interval.messages")],
+        synonyms: &[synonym("log.flush.interval.messages")],
         support: Support::Full,
         documentation: "The maximum number of records appended before an fsync is forced. With the broker setting durability = \
              \"sync\", every record is fsynced before it is acknowledged, regardless of this value.",
@@ -176,7 +176,7 @@ pub static TOPIC_CONFIGS: &[ConfigDefinition] = &[
         default: LONG_MAX,
         validator: Validator::AtLeast(0),
         importance: Medium,
-        synonyms: &[server("log.flush.interval.ms"), server("log.flush.scheduler.interval.ms")],
+        synonyms: &[synonym("log.flush.interval.ms"), synonym("log.flush.scheduler.interval.ms")],
         support: Support::Full,
         documentation: "The maximum time before appended records are fsynced, checked on every append and once per second. With \
              the broker setting durability = \"sync\", every record is fsynced before it is acknowledged, regardless \
@@ -198,7 +198,7 @@ pub static TOPIC_CONFIGS: &[ConfigDefinition] = &[
         default: "4096",
         validator: Validator::AtLeast(0),
         importance: Medium,
-        synonyms: &[server("log.index.interval.bytes")],
+        synonyms: &[synonym("log.index.interval.bytes")],
         support: Support::Full,
         documentation: "The number of bytes between offset index entries. A smaller interval means less scanning per lookup and \
              a larger index.",
@@ -219,7 +219,7 @@ pub static TOPIC_CONFIGS: &[ConfigDefinition] = &[
         default: "-2",
         validator: Validator::AtLeast(-2),
         importance: Medium,
-        synonyms: &[server("log.local.retention.bytes")],
+        synonyms: &[synonym("log.local.retention.bytes")],
         support: Support::Full,
         documentation: "With tiered storage, the maximum size of a partition's local segments; -2 uses retention.bytes.",
     },
@@ -229,7 +229,7 @@ pub static TOPIC_CONFIGS: &[ConfigDefinition] = &[
         default: "-2",
         validator: Validator::AtLeast(-2),
         importance: Medium,
-        synonyms: &[server("log.local.retention.ms")],
+        synonyms: &[synonym("log.local.retention.ms")],
         support: Support::Full,
         documentation: "With tiered storage, how long a segment is retained locally; -2 uses retention.ms.",
     },
@@ -239,7 +239,7 @@ pub static TOPIC_CONFIGS: &[ConfigDefinition] = &[
         default: LONG_MAX,
         validator: Validator::AtLeast(1),
         importance: Medium,
-        synonyms: &[server("log.cleaner.max.compaction.lag.ms")],
+        synonyms: &[synonym("log.cleaner.max.compaction.lag.ms")],
         support: Support::Full,
         documentation: "The maximum time a record in a compacted topic remains ineligible for compaction.",
     },
@@ -249,7 +249,7 @@ pub static TOPIC_CONFIGS: &[ConfigDefinition] = &[
         default: "2147483639",
         validator: Validator::Between(1, 2_147_483_639),
         importance: Medium,
-        synonyms: &[server("max.decompressed.message.bytes")],
+        synonyms: &[synonym("max.decompressed.message.bytes")],
         support: Support::Full,
         documentation: "The maximum size of one record of a compressed batch, after decompression. A producer that exceeds it \
              receives INVALID_RECORD. Stored records are not affected.",
@@ -260,7 +260,7 @@ pub static TOPIC_CONFIGS: &[ConfigDefinition] = &[
         default: "1048588",
         validator: Validator::AtLeast(0),
         importance: Medium,
-        synonyms: &[server("message.max.bytes")],
+        synonyms: &[synonym("message.max.bytes")],
         support: Support::Full,
         documentation: "The maximum size of a record batch in bytes, after compression. If compression.type makes the broker \
              recompress a batch, the limit also applies to the result.",
@@ -271,7 +271,7 @@ pub static TOPIC_CONFIGS: &[ConfigDefinition] = &[
         default: "true",
         validator: Validator::Any,
         importance: Low,
-        synonyms: &[server("log.message.downconversion.enable")],
+        synonyms: &[synonym("log.message.downconversion.enable")],
         support: Support::Full,
         documentation: "Whether records are down-converted for consumers older than Kafka 0.11. If false, those consumers \
              receive UNSUPPORTED_VERSION. Kafka 4 has removed both this config and down-conversion.",
@@ -282,7 +282,7 @@ pub static TOPIC_CONFIGS: &[ConfigDefinition] = &[
         default: "3600000",
         validator: Validator::AtLeast(0),
         importance: Medium,
-        synonyms: &[server("log.message.timestamp.after.max.ms")],
+        synonyms: &[synonym("log.message.timestamp.after.max.ms")],
         support: Support::Full,
         documentation: "The maximum time by which a record's timestamp can be ahead of the broker's clock. Records that exceed \
              it are rejected. Ignored if message.timestamp.type=LogAppendTime.",
@@ -293,7 +293,7 @@ pub static TOPIC_CONFIGS: &[ConfigDefinition] = &[
         default: LONG_MAX,
         validator: Validator::AtLeast(0),
         importance: Medium,
-        synonyms: &[server("log.message.timestamp.before.max.ms")],
+        synonyms: &[synonym("log.message.timestamp.before.max.ms")],
         support: Support::Full,
         documentation: "The maximum time by which a record's timestamp can be behind the broker's clock. Records that exceed it \
              are rejected. Ignored if message.timestamp.type=LogAppendTime.",
@@ -304,7 +304,7 @@ pub static TOPIC_CONFIGS: &[ConfigDefinition] = &[
         default: "CreateTime",
         validator: Validator::OneOf(&["CreateTime", "LogAppendTime"]),
         importance: Medium,
-        synonyms: &[server("log.message.timestamp.type")],
+        synonyms: &[synonym("log.message.timestamp.type")],
         support: Support::Full,
         documentation: "Whether a record's timestamp is the create time set by the producer or the time the broker appended it to the log.",
     },
@@ -326,7 +326,7 @@ pub static TOPIC_CONFIGS: &[ConfigDefinition] = &[
         default: "0.5",
         validator: Validator::FloatBetween(0.0, 1.0),
         importance: Medium,
-        synonyms: &[server("log.cleaner.min.cleanable.ratio")],
+        synonyms: &[synonym("log.cleaner.min.cleanable.ratio")],
         support: Support::Full,
         documentation: "The minimum ratio of uncompacted bytes to total bytes at which a log is eligible for compaction.",
     },
@@ -336,7 +336,7 @@ pub static TOPIC_CONFIGS: &[ConfigDefinition] = &[
         default: "0",
         validator: Validator::AtLeast(0),
         importance: Medium,
-        synonyms: &[server("log.cleaner.min.compaction.lag.ms")],
+        synonyms: &[synonym("log.cleaner.min.compaction.lag.ms")],
         support: Support::Full,
         documentation: "The minimum time a record in a compacted topic remains uncompacted.",
     },
@@ -346,7 +346,7 @@ pub static TOPIC_CONFIGS: &[ConfigDefinition] = &[
         default: "1",
         validator: Validator::AtLeast(1),
         importance: Medium,
-        synonyms: &[server("min.insync.replicas")],
+        synonyms: &[synonym("min.insync.replicas")],
         support: Support::Full,
         documentation: "The minimum number of in-sync replicas required to acknowledge a write with acks=all. It is capped at \
              the topic's replication factor.",
@@ -357,7 +357,7 @@ pub static TOPIC_CONFIGS: &[ConfigDefinition] = &[
         default: "false",
         validator: Validator::Any,
         importance: Medium,
-        synonyms: &[server("log.preallocate")],
+        synonyms: &[synonym("log.preallocate")],
         support: Support::Satisfied("disk space is always preallocated incrementally, ahead of writes"),
         documentation: "Whether to preallocate disk space when a segment is created.",
     },
@@ -367,7 +367,7 @@ pub static TOPIC_CONFIGS: &[ConfigDefinition] = &[
         default: "-1",
         validator: Validator::AtLeast(-1),
         importance: Medium,
-        synonyms: &[server("log.remote.copy.lag.bytes")],
+        synonyms: &[synonym("log.remote.copy.lag.bytes")],
         support: Support::Full,
         documentation: "With tiered storage, the amount of newer local data at which a segment is uploaded.",
     },
@@ -377,7 +377,7 @@ pub static TOPIC_CONFIGS: &[ConfigDefinition] = &[
         default: "0",
         validator: Validator::AtLeast(-1),
         importance: Medium,
-        synonyms: &[server("log.remote.copy.lag.ms")],
+        synonyms: &[synonym("log.remote.copy.lag.ms")],
         support: Support::Full,
         documentation: "With tiered storage, the age at which a segment is uploaded.",
     },
@@ -417,7 +417,7 @@ pub static TOPIC_CONFIGS: &[ConfigDefinition] = &[
         default: "-1",
         validator: Validator::Any,
         importance: Medium,
-        synonyms: &[server("log.retention.bytes")],
+        synonyms: &[synonym("log.retention.bytes")],
         support: Support::Full,
         documentation: "The maximum size of a partition before its oldest segments are deleted; -1 means no limit. Multiply it \
              by the number of partitions to get the limit for the topic.",
@@ -429,7 +429,7 @@ pub static TOPIC_CONFIGS: &[ConfigDefinition] = &[
         validator: Validator::AtLeast(-1),
         importance: Medium,
         synonyms: &[
-            server("log.retention.ms"),
+            synonym("log.retention.ms"),
             ServerSynonym { name: "log.retention.minutes", factor: 60_000 },
             ServerSynonym { name: "log.retention.hours", factor: HOUR_IN_MS },
         ],
@@ -454,7 +454,7 @@ pub static TOPIC_CONFIGS: &[ConfigDefinition] = &[
         default: "1073741824",
         validator: Validator::AtLeast(1_048_576),
         importance: Medium,
-        synonyms: &[server("log.segment.bytes")],
+        synonyms: &[synonym("log.segment.bytes")],
         support: Support::Full,
         documentation: "The maximum size of a segment file. Retention deletes whole segments, so larger segments mean fewer \
              files but coarser retention.",
@@ -465,7 +465,7 @@ pub static TOPIC_CONFIGS: &[ConfigDefinition] = &[
         default: "10485760",
         validator: Validator::AtLeast(4),
         importance: Medium,
-        synonyms: &[server("log.index.size.max.bytes")],
+        synonyms: &[synonym("log.index.size.max.bytes")],
         support: Support::Full,
         documentation: "The maximum size of a segment's offset index. A new segment is rolled when the index is full.",
     },
@@ -476,7 +476,7 @@ pub static TOPIC_CONFIGS: &[ConfigDefinition] = &[
         validator: Validator::AtLeast(0),
         importance: Medium,
         synonyms: &[
-            server("log.roll.jitter.ms"),
+            synonym("log.roll.jitter.ms"),
             ServerSynonym { name: "log.roll.jitter.hours", factor: HOUR_IN_MS },
         ],
         support: Support::Full,
@@ -488,7 +488,7 @@ pub static TOPIC_CONFIGS: &[ConfigDefinition] = &[
         default: WEEK_MS,
         validator: Validator::AtLeast(1),
         importance: Medium,
-        synonyms: &[server("log.roll.ms"), ServerSynonym { name: "log.roll.hours", factor: HOUR_IN_MS }],
+        synonyms: &[synonym("log.roll.ms"), ServerSynonym { name: "log.roll.hours", factor: HOUR_IN_MS }],
         support: Support::Full,
         documentation: "The time after which a new segment is rolled even if the active one is not full, so that retention can delete old data.",
     },
@@ -498,7 +498,7 @@ pub static TOPIC_CONFIGS: &[ConfigDefinition] = &[
         default: "false",
         validator: Validator::Any,
         importance: Medium,
-        synonyms: &[server("unclean.leader.election.enable")],
+        synonyms: &[synonym("unclean.leader.election.enable")],
         support: Support::Full,
         documentation: "Whether an out-of-sync replica can be elected leader when no replica with all acknowledged records is \
              available. The partition comes back online immediately, but records missing from the new leader are \

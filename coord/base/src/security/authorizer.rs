@@ -89,7 +89,7 @@ pub enum Verdict<'a> {
     /// The resource has no entries.
     NoEntry {
         /// `allow.everyone.if.no.acl.found`
-        is_open: bool,
+        allow_everyone: bool,
     },
 }
 
@@ -99,7 +99,7 @@ impl Verdict<'_> {
             Verdict::SuperUser => true,
             Verdict::Entry(entry) => entry.permission == Permission::Allow,
             Verdict::NoMatchingEntry => false,
-            Verdict::NoEntry { is_open } => *is_open,
+            Verdict::NoEntry { allow_everyone } => *allow_everyone,
         }
     }
 }
@@ -134,7 +134,7 @@ pub fn decide<'a>(
     match (allow_entry, has_entries) {
         (Some(entry), _) => Verdict::Entry(entry),
         (None, true) => Verdict::NoMatchingEntry,
-        (None, false) => Verdict::NoEntry { is_open: config.allow_everyone_if_no_acl_found },
+        (None, false) => Verdict::NoEntry { allow_everyone: config.allow_everyone_if_no_acl_found },
     }
 }
 
@@ -242,7 +242,10 @@ mod tests {
         let requester = Requester { principal: &principal, host: HOST };
         let request =
             |name| AccessRequest { operation: Operation::Read, resource_type: ResourceType::Topic, name };
-        assert_eq!(decide(&acls, &config, requester, request("u")), Verdict::NoEntry { is_open: true });
+        assert_eq!(
+            decide(&acls, &config, requester, request("u")),
+            Verdict::NoEntry { allow_everyone: true }
+        );
         assert_eq!(decide(&acls, &config, requester, request("t")), Verdict::NoMatchingEntry);
         let config =
             AuthorizerConfig { super_users: [principal.clone()].into(), ..AuthorizerConfig::default() };
@@ -351,14 +354,14 @@ mod tests {
         #[test]
         fn decisions_match_a_linear_scan_of_all_entries(
             entries in prop::collection::vec(any_entry(), 0..12),
-            is_open: bool,
+            allow_everyone: bool,
             super_user in prop::option::of(prop::sample::select(vec!["p", "q"])),
         ) {
             let mut acls = Acls::default();
             entries.iter().cloned().for_each(|entry| acls.add(entry));
             let config = AuthorizerConfig {
                 super_users: super_user.map(Principal::user).into_iter().collect(),
-                allow_everyone_if_no_acl_found: is_open,
+                allow_everyone_if_no_acl_found: allow_everyone,
             };
             let principal = Principal::user("p");
             let requester = Requester { principal: &principal, host: HOST };

@@ -6,7 +6,7 @@ use coord_base::error::CoordError;
 use coord_base::types::PartitionId;
 use storage::TopicIdPartition;
 
-use super::{ClusterView, Decision, elect_replica_leader};
+use super::{ClusterView, Decision, elect_partition_leader};
 use crate::image::{MetadataImage, TopicImage};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -46,7 +46,7 @@ pub fn elect_leaders(
         if !elected.insert(id) {
             return Err(CoordError::ElectionNotNeeded);
         }
-        records.extend(elect_replica_leader(view, id, election)?.records);
+        records.extend(elect_partition_leader(view, id, election)?.records);
         Ok(())
     };
     let reply = partitions.iter().map(|(topic, partition)| elect(topic, *partition)).collect();

@@ -26,11 +26,13 @@ pub struct InternalTopic {
 pub fn grow_internal_topics(
     view: ClusterView<'_>,
     specs: &[InternalTopic],
-    full: &BTreeSet<BrokerId>,
+    full_brokers: &BTreeSet<BrokerId>,
 ) -> Decision<Vec<&'static str>> {
     let mut decision = Decision::unchanged(Vec::new());
     for spec in specs {
-        if let Some(records) = view.image.topic(spec.name).and_then(|topic| grow(view, topic, spec, full)) {
+        if let Some(records) =
+            view.image.topic(spec.name).and_then(|topic| grow(view, topic, spec, full_brokers))
+        {
             decision.records.extend(records);
             decision.reply.push(spec.name);
         }
@@ -42,7 +44,7 @@ fn grow(
     view: ClusterView<'_>,
     topic: &TopicImage,
     spec: &InternalTopic,
-    full: &BTreeSet<BrokerId>,
+    full_brokers: &BTreeSet<BrokerId>,
 ) -> Option<Vec<MetadataRecord>> {
     let canceled = cancel_abandoned(view, topic);
     if !canceled.is_empty() {
@@ -79,7 +81,7 @@ fn grow(
         .for_each(|id| *load.entry(*id).or_default() += 1);
     for (partition, state) in topic.indexed_partitions() {
         let next = if state.replicas.len() == factor {
-            let added = next_replica(view, &state.replicas, &load, full)?;
+            let added = next_replica(view, &state.replicas, &load, full_brokers)?;
             *load.entry(added).or_default() += 1;
             let target = [&*state.replicas, &[added]].concat();
             view.with_context(&grown, None, |context, _| state.reassigned(&target, context))
@@ -113,13 +115,15 @@ fn next_replica(
     view: ClusterView<'_>,
     replicas: &[BrokerId],
     load: &BTreeMap<BrokerId, usize>,
-    full: &BTreeSet<BrokerId>,
+    full_brokers: &BTreeSet<BrokerId>,
 ) -> Option<BrokerId> {
     let racks: Vec<_> = replicas.iter().filter_map(|id| view.image.broker(*id)?.rack.as_ref()).collect();
     let candidates = view
         .image
         .brokers()
-        .filter(|broker| !broker.fenced && !full.contains(&broker.id) && !replicas.contains(&broker.id))
+        .filter(|broker| {
+            !broker.fenced && !full_brokers.contains(&broker.id) && !replicas.contains(&broker.id)
+        })
         .filter(|broker| !view.image.is_cordoned(broker.id));
     let best = candidates.min_by_key(|broker| {
         (broker.rack.as_ref().is_some_and(|rack| racks.contains(&rack)), load.get(&broker.id).copied())

@@ -44,9 +44,9 @@ pub use producer_ids::{PRODUCER_ID_BLOCK_SIZE, ProducerIdBlock, allocate_produce
 pub use reassignments::{Reassignment, check_reassignment, reassign_partitions};
 pub use rebalance::{Move, cancel_moves, is_settled, placement, racks, replace_replicas, start_moves};
 pub use replication::{
-    BrokerHeartbeat, BrokerHeartbeatReply, ClusterView, alter_partitions, alter_replica_configs,
-    balance_leaders, broker_heartbeat, current_defaults, elect_missing_leaders, elect_replica_leader,
-    fence_broker, move_leaders_off_full_disks, reassign_partition, reassignments, register_replica_broker,
+    BrokerHeartbeat, BrokerHeartbeatReply, ClusterView, alter_configs_and_partitions, alter_partitions,
+    balance_leaders, broker_heartbeat, current_defaults, elect_missing_leaders, elect_partition_leader,
+    fence_broker, move_leaders_off_full_disks, reassign_partition, reassignments, register_cluster_broker,
     unfence_broker,
 };
 pub use restore::{EPOCH_JUMP, ID_JUMP, begin_restore, check_restorable, restore_metadata};

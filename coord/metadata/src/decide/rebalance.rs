@@ -86,7 +86,7 @@ pub fn replace_replicas(
     moves_max: usize,
 ) -> Decision<usize> {
     let racks = racks(view.image);
-    let (mut records, mut known_loads) = (Vec::new(), None);
+    let (mut records, mut cached_loads) = (Vec::new(), None);
     let available_moves = moves_max.saturating_sub(ongoing_count(view.image));
     for topic in view.image.topics() {
         // Without a leader there is nothing to copy, and the dead broker may have the only complete replica.
@@ -95,7 +95,7 @@ pub fn replace_replicas(
                 continue;
             }
             let loads =
-                known_loads.get_or_insert_with(|| loads(&placement(view.image), racks.keys().copied()));
+                cached_loads.get_or_insert_with(|| loads(&placement(view.image), racks.keys().copied()));
             let bytes = size(&topic.name, index.0);
             let from = target(state);
             let mut racks = racks.clone();

@@ -109,7 +109,7 @@ impl ClusterView<'_> {
 /// Registers a broker of a cluster. It is fenced until it has caught up with the metadata, and is in no ISR
 /// until it has caught up with the leaders. `is_intact` means that its disks hold everything that it
 /// acknowledged; otherwise it also stops being an eligible leader.
-pub fn register_replica_broker(
+pub fn register_cluster_broker(
     view: ClusterView<'_>,
     command: RegisterBroker,
     is_intact: bool,
@@ -148,7 +148,7 @@ pub struct BrokerHeartbeatReply {
     pub is_caught_up: bool,
     pub is_fenced: bool,
     /// Whether the broker may proceed with its shutdown.
-    pub may_stop: bool,
+    pub should_shut_down: bool,
 }
 
 /// Handles a heartbeat. Unfences a broker that has caught up, and fences one that requests it or is shutting
@@ -165,7 +165,7 @@ pub fn broker_heartbeat(
         true => fence_broker(view, broker, broker_epoch)?.records,
         false => unfence_broker(view, broker, broker_epoch)?.records,
     };
-    let reply = BrokerHeartbeatReply { is_caught_up, is_fenced, may_stop: heartbeat.wants_shutdown };
+    let reply = BrokerHeartbeatReply { is_caught_up, is_fenced, should_shut_down: heartbeat.wants_shutdown };
     Ok(Decision { records, reply })
 }
 
@@ -254,7 +254,7 @@ pub(super) fn check_broker_epoch(
 }
 
 /// Elects a leader at an administrator's request (ElectLeaders, KIP-460).
-pub fn elect_replica_leader(
+pub fn elect_partition_leader(
     view: ClusterView<'_>,
     id: TopicIdPartition,
     election: ElectionType,
@@ -297,7 +297,7 @@ pub fn balance_leaders(view: ClusterView<'_>, full: &FullDisks, limit: usize) ->
 /// changes with a topic config or the cluster-wide default. Leaders thus get the new value with the partition
 /// epoch to which it applies (KAFKA-16540), and eligible leader replicas are cleared before a leader may
 /// commit without them.
-pub fn alter_replica_configs(
+pub fn alter_configs_and_partitions(
     view: ClusterView<'_>,
     resources: &[AlterConfigs],
     rules: &ConfigRules,

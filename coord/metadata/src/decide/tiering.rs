@@ -25,13 +25,17 @@ pub struct TieringRules {
     /// The default of `retention.bytes`.
     pub retention_bytes: i64,
     /// Whether the default of `cleanup.policy` has `compact`.
-    pub compacts: bool,
+    pub is_compacted_by_default: bool,
 }
 
 impl TieringRules {
     /// Allows tiering, with unlimited retention and no compaction by default.
-    pub const ALLOWED: Self =
-        TieringRules { is_allowed: true, retention_ms: -1, retention_bytes: -1, compacts: false };
+    pub const ALLOWED: Self = TieringRules {
+        is_allowed: true,
+        retention_ms: -1,
+        retention_bytes: -1,
+        is_compacted_by_default: false,
+    };
 }
 
 /// Carries the tiering epoch over to the new configs. Disabling tiering raises it, so the remote records are
@@ -55,7 +59,7 @@ pub(super) fn check_configs(
     let (was_tiered, is_tiered) =
         (is_true(current, "remote.storage.enable"), is_true(requested, "remote.storage.enable"));
     let [was_compacted, is_compacted] = [current, requested].map(|configs| {
-        configs.get("cleanup.policy").map_or(rules.compacts, |policy| {
+        configs.get("cleanup.policy").map_or(rules.is_compacted_by_default, |policy| {
             coord_base::config::definition::list_elements(policy).any(|element| element == "compact")
         })
     });

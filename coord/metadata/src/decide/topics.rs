@@ -77,18 +77,18 @@ pub fn create_topics(
 ) -> Result<Decision<CreateTopicsReply>, CoordError> {
     check_total_partitions(topics, options)?;
     let (mut records, mut added) = (Vec::new(), 0);
-    let mut new_collisions: HashMap<String, &str> = HashMap::new();
+    let mut new_collision_keys: HashMap<String, &str> = HashMap::new();
     let mut slots = SlotAssigner::new(image);
     let reply = decide_each(
         topics,
         |topic| &topic.name,
         |topic| {
-            let plan = plan_topic(image, topic, options, &new_collisions, context)?;
+            let plan = plan_topic(image, topic, options, &new_collision_keys, context)?;
             if !names::is_internal(&topic.name) {
                 super::partitions::reserve_partitions(image, &mut added, plan.partitions.len())?;
             }
             if let Some(key) = names::collision_key(&topic.name) {
-                new_collisions.insert(key, &topic.name);
+                new_collision_keys.insert(key, &topic.name);
             }
             let mut created = CreatedTopic {
                 id: Uuid::nil(),
@@ -160,10 +160,10 @@ fn plan_topic(
     image: &MetadataImage,
     topic: &NewTopic,
     options: CreateTopicsOptions,
-    new_collisions: &HashMap<String, &str>,
+    new_collision_keys: &HashMap<String, &str>,
     context: &mut DecideContext<'_>,
 ) -> Result<TopicPlan, CoordError> {
-    check_name(image, &topic.name, new_collisions)?;
+    check_name(image, &topic.name, new_collision_keys)?;
     let configs = check_configs(&topic.configs)?;
     super::configs::check_format(image, config::ConfigResourceType::Topic, &configs)?;
     super::tiering::check_configs(&topic.name, &BTreeMap::new(), &configs, options.tiering)?;
@@ -179,7 +179,7 @@ fn plan_topic(
 pub(super) fn check_name(
     image: &MetadataImage,
     name: &str,
-    new_collisions: &HashMap<String, &str>,
+    new_collision_keys: &HashMap<String, &str>,
 ) -> Result<(), CoordError> {
     if image.topic(name).is_some() {
         return Err(CoordError::TopicAlreadyExists(name.to_owned()));
@@ -190,7 +190,7 @@ pub(super) fn check_name(
         let message = format!("Creation of internal topic {name} is prohibited.");
         return Err(CoordError::InvalidRequest(message));
     }
-    let in_request = names::collision_key(name).and_then(|key| new_collisions.get(&key).copied());
+    let in_request = names::collision_key(name).and_then(|key| new_collision_keys.get(&key).copied());
     match image.colliding_topic(name).or(in_request) {
         Some(existing) => {
             let message = format!("Topic '{name}' collides with existing topic: {existing}");

@@ -94,13 +94,13 @@ impl Controller {
     }
 
     pub(super) fn fence(&mut self, id: BrokerId) {
-        self.brokers.get_mut(&id).expect("a node").is_active = false;
+        self.brokers.get_mut(&id).expect("the broker is registered").is_active = false;
         let next = self.with_context(|partition, context| partition.without_broker(id, context));
         self.apply_and_elect(next);
     }
 
     pub(super) fn unfence(&mut self, id: BrokerId) {
-        self.brokers.get_mut(&id).expect("a node").is_active = true;
+        self.brokers.get_mut(&id).expect("the broker is registered").is_active = true;
         self.apply_and_elect(None);
     }
 

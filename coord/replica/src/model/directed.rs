@@ -106,7 +106,7 @@ fn directed_schedules_fail_only_with_their_planted_bug() {
     for (bug, schedule) in COVERED_BUGS.into_iter().zip(schedules) {
         let mut correct = world(Planted::default());
         schedule(&mut correct).unwrap_or_else(|problem| panic!("{bug:?} is not planted, but {}", problem.0));
-        correct.heal().expect("everything settles");
+        correct.heal().expect("the replicas converge");
         let mut broken = world(Planted::bug(bug));
         assert!(schedule(&mut broken).is_err(), "{bug:?} is not found");
     }

@@ -45,7 +45,7 @@ fn no_schedule_breaks_an_invariant_and_everything_settles_once_faults_end() {
         }
     }
     // A run in which nothing happens proves nothing.
-    for event in ["elections", "commits", "crashes", "in-sync changes", "truncations", "wipes"] {
+    for event in ["elections", "commits", "crashes", "ISR changes", "truncations", "wipes"] {
         assert!(totals.get(event).copied().unwrap_or(0) >= seeds / 4, "{event}: {totals:?}");
     }
     println!("{seeds} seeds: {totals:?}");

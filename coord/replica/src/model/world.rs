@@ -195,7 +195,7 @@ impl World {
         self.add_trace(|| format!("      controller: {after:?}"));
         let elected = after.leader_epoch != before.leader_epoch && after.leader.is_some();
         self.count("elections", u64::from(elected));
-        self.count("in-sync changes", u64::from(after.in_sync_replicas != before.in_sync_replicas));
+        self.count("ISR changes", u64::from(after.in_sync_replicas != before.in_sync_replicas));
     }
 
     // ---- steps
@@ -277,7 +277,7 @@ impl World {
             AppendOutcome::Diverged { common_end } => {
                 self.count("truncations", 1);
                 self.nodes[node].disk.truncate(common_end);
-                self.nodes[node].replica.as_mut().expect("up").on_truncated(common_end);
+                self.nodes[node].replica.as_mut().expect("the node is running").on_truncated(common_end);
                 return self.on_append(from, to, append, batches);
             }
             AppendOutcome::Corrupt(problem) => return Err(Violation(format!("node {to}: {problem}"))),
@@ -288,7 +288,7 @@ impl World {
                 truncate_to.into_iter().for_each(|to| disk.truncate(to));
                 batches[skip..].iter().for_each(|batch| disk.append(*batch));
                 log_start_offset.into_iter().for_each(|to| disk.advance_start(to));
-                let end = self.nodes[node].replica.as_ref().expect("up").log().end();
+                let end = self.nodes[node].replica.as_ref().expect("the node is running").log().end();
                 assert_eq!(
                     self.nodes[node].disk.memory.end(),
                     end,

@@ -213,6 +213,6 @@ proptest! {
             harness.advance(i64::from(TIMEOUT_MS));
             harness.write_markers();
         }
-        prop_assert!(harness.state() != TransactionState::Ongoing && harness.state().prepared().is_none());
+        prop_assert!(harness.state() != TransactionState::Ongoing && harness.state().prepared_outcome().is_none());
     }
 }

@@ -13,8 +13,8 @@ use coord::config::ConfigResourceType;
 use coord::config::group::GroupConfig;
 use coord::metadata::decide::{
     AlterConfigs, ConfigChange, ConfigEdit, ConfigOp, ConfigRules, CreateTopicsOptions, ElectionType,
-    Reassignment, TopicSelector, alter_replica_configs, create_topics, delete_topics, elect_replica_leader,
-    reassign_partition,
+    Reassignment, TopicSelector, alter_configs_and_partitions, create_topics, delete_topics,
+    elect_partition_leader, reassign_partition,
 };
 
 use crate::message::{AdminCommand, Response};
@@ -99,7 +99,8 @@ async fn run(shard: &Rc<Shard>, command: AdminCommand) -> Result<(), ControllerE
             submit_with_view(shard, move |view| reassign_partition(view, id, &reassignment, true)).await
         }
         AdminCommand::ElectPreferred(id) => {
-            submit_with_view(shard, move |view| elect_replica_leader(view, id, ElectionType::Preferred)).await
+            submit_with_view(shard, move |view| elect_partition_leader(view, id, ElectionType::Preferred))
+                .await
         }
     }
 }
@@ -123,7 +124,8 @@ async fn set_configs(
         read_only: Default::default(),
         group: GroupConfig::default(),
     };
-    let altered =
-        submit_with_view(shard, move |view| Ok(alter_replica_configs(view, &[resource], &rules, false)));
+    let altered = submit_with_view(shard, move |view| {
+        Ok(alter_configs_and_partitions(view, &[resource], &rules, false))
+    });
     Ok(altered.await?.remove(0)?)
 }

@@ -50,8 +50,9 @@ impl Shard {
     /// The state of an ongoing or prepared transaction of this shard's coordinators, if any.
     pub(crate) fn open_transaction(&self) -> Option<TransactionState> {
         let mut open = None;
-        let is_open =
-            |state: &TransactionState| *state == TransactionState::Ongoing || state.prepared().is_some();
+        let is_open = |state: &TransactionState| {
+            *state == TransactionState::Ongoing || state.prepared_outcome().is_some()
+        };
         self.transactions.coordinators.visit_and_count(|coordinator| {
             open = open.or_else(|| coordinator.states().find(is_open));
         });

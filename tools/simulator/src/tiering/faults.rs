@@ -14,7 +14,7 @@ use broker_engine::remote::{RemoteHost, tiering_error};
 use broker_engine::replication::Host;
 use coord::coordinator::Output;
 use coord::metadata::decide::{
-    ClusterView, ElectionType, TopicSelector, delete_topics, elect_replica_leader,
+    ClusterView, ElectionType, TopicSelector, delete_topics, elect_partition_leader,
 };
 use coord::remote::{Catalog, CatalogRecord};
 use storage::TopicIdPartition;
@@ -264,7 +264,7 @@ impl World {
                 self.spawn_on_controller(|shard| async move {
                     drop(
                         submit_with_view(&shard, move |view| {
-                            elect_replica_leader(view, id, ElectionType::Unclean)
+                            elect_partition_leader(view, id, ElectionType::Unclean)
                         })
                         .await,
                     );

@@ -175,7 +175,7 @@ pub(super) async fn abort_on_shard<H: RemoteHost>(host: &Rc<H>, id: TopicIdParti
     let mut report = Report::default();
     for partition in host.transactions().coordinators.partitions() {
         for transaction in partition
-            .inspect(|coordinator| coordinator.open_in(&topic.name, id.partition.0))
+            .inspect(|coordinator| coordinator.ids_with_open_transaction(&topic.name, id.partition.0))
             .unwrap_or_default()
         {
             let abort = move |coordinator: &mut TransactionCoordinator, now, token| {

@@ -1,6 +1,6 @@
 //! Tests of an unclean election while a re-added replica copies its compacted partition.
 
-use coord::metadata::decide::{ElectionType, elect_replica_leader};
+use coord::metadata::decide::{ElectionType, elect_partition_leader};
 
 use super::*;
 
@@ -57,7 +57,7 @@ fn elect_uncleanly(cluster: &mut Cluster) {
     if cluster.nodes[0].process.is_some() {
         cluster.crash(0, Survival::Everything, 1);
     }
-    let elected = elect_replica_leader(cluster.view(), cluster.id(0), ElectionType::Unclean).unwrap();
+    let elected = elect_partition_leader(cluster.view(), cluster.id(0), ElectionType::Unclean).unwrap();
     cluster.replay(elected.records);
 }
 

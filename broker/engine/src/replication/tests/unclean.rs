@@ -1,7 +1,7 @@
 //! Tests of a follower whose retention or compaction has passed the offset at which an unclean election makes
 //! the logs diverge.
 
-use coord::metadata::decide::{ElectionType, elect_replica_leader};
+use coord::metadata::decide::{ElectionType, elect_partition_leader};
 use storage::ValidatedWallClockMs;
 use storage::cleaner::{CleanerConfig, CleanerHost};
 
@@ -109,8 +109,9 @@ fn cluster_before_election() -> Cluster {
 fn elect_uncleanly(cluster: &mut Cluster) {
     cluster.crash(0, Survival::Everything, 1);
     cluster.start(ELECTED);
-    cluster
-        .replay(elect_replica_leader(cluster.view(), cluster.id(0), ElectionType::Unclean).unwrap().records);
+    cluster.replay(
+        elect_partition_leader(cluster.view(), cluster.id(0), ElectionType::Unclean).unwrap().records,
+    );
     cluster.publish();
 }
 

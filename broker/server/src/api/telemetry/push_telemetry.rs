@@ -39,7 +39,7 @@ async fn push(call: &Call, request: &PushTelemetryRequest<'_>) -> Result<(), Err
     }
     let collector = &call.shard.client_metrics;
     match collector.admit(id, &call.session.principal, &requested, request.terminating) {
-        Err(Rejection::Early) => Err(ErrorCode::THROTTLING_QUOTA_EXCEEDED),
+        Err(Rejection::TooEarly) => Err(ErrorCode::THROTTLING_QUOTA_EXCEEDED),
         Err(Rejection::Terminated | Rejection::OtherPrincipal) => Err(ErrorCode::INVALID_REQUEST),
         Err(Rejection::TooManyInstances) => Ok(()),
         Ok(()) if request.metrics.is_empty() => Ok(()),

@@ -89,7 +89,7 @@ impl Cluster {
             shards: 1,
             log_dirs: Default::default(),
         };
-        self.run(|view| register_replica_broker(view, command, is_intact, true)).unwrap();
+        self.run(|view| register_cluster_broker(view, command, is_intact, true)).unwrap();
         self.heartbeat(broker, false);
     }
 
@@ -194,7 +194,7 @@ fn an_unclean_election_happens_only_where_the_topic_allows_it_and_is_recorded() 
     let id = cluster.id();
     cluster.run(|view| Ok(elect_missing_leaders(view))).unwrap();
     assert_eq!(cluster.state().leader, BrokerId::NONE);
-    cluster.run(|view| elect_replica_leader(view, id, ElectionType::Unclean)).unwrap();
+    cluster.run(|view| elect_partition_leader(view, id, ElectionType::Unclean)).unwrap();
     let state = cluster.state();
     assert_eq!((state.leader, ids(&state.in_sync_replicas)), (BROKERS[1], vec![1]));
     assert_eq!(state.last_unclean_epoch, LeaderEpoch(leader_epoch.0 + 1));
@@ -235,7 +235,7 @@ fn a_proposal_needs_current_leader_partition_and_broker_epochs() {
 fn a_controlled_shutdown_moves_leadership() {
     let mut cluster = Cluster::new("2");
     let reply = cluster.heartbeat(BROKERS[0], true);
-    assert_eq!(reply, BrokerHeartbeatReply { is_caught_up: true, is_fenced: true, may_stop: true });
+    assert_eq!(reply, BrokerHeartbeatReply { is_caught_up: true, is_fenced: true, should_shut_down: true });
     assert_eq!(cluster.state().leader, BROKERS[1]);
     cluster.start(BROKERS[0], true);
     cluster.propose(&BROKERS[..3]).unwrap();
@@ -243,7 +243,7 @@ fn a_controlled_shutdown_moves_leadership() {
     let state = cluster.state();
     assert_eq!((state.leader, state.leader_epoch), (BROKERS[0], LeaderEpoch(2)));
     let id = cluster.id();
-    let again = cluster.run(|view| elect_replica_leader(view, id, ElectionType::Preferred));
+    let again = cluster.run(|view| elect_partition_leader(view, id, ElectionType::Preferred));
     assert_eq!(again, Err(CoordError::ElectionNotNeeded));
 }
 
@@ -319,9 +319,9 @@ fn a_repeated_registration_keeps_its_broker_epoch() {
         shards: 1,
         log_dirs: Default::default(),
     };
-    let first = cluster.run(|view| register_replica_broker(view, command.clone(), true, true)).unwrap();
+    let first = cluster.run(|view| register_cluster_broker(view, command.clone(), true, true)).unwrap();
     cluster.heartbeat(BROKERS[3], false);
-    let again = cluster.run(|view| register_replica_broker(view, command, true, true)).unwrap();
+    let again = cluster.run(|view| register_cluster_broker(view, command, true, true)).unwrap();
     assert_eq!(again, first);
     assert!(cluster.image.is_active(BROKERS[3]), "the broker is still unfenced");
 }
@@ -341,7 +341,7 @@ fn changing_the_effective_min_isr_raises_the_partition_epoch() {
             edit: ConfigEdit::Incremental(vec![change]),
         };
         cluster
-            .run(|view| Ok(alter_replica_configs(view, &[resource], &config_rules(), false)))
+            .run(|view| Ok(alter_configs_and_partitions(view, &[resource], &config_rules(), false)))
             .unwrap()
             .remove(0)
             .unwrap();

@@ -25,7 +25,7 @@ impl Cluster {
         let log_dirs = LogDirs { online: online.into(), offline: offline.into(), ..LogDirs::default() };
         let command =
             RegisterBroker { id, incarnation_id, rack: None, endpoints, fenced: true, shards: 2, log_dirs };
-        self.run(|view| register_replica_broker(view, command, true, true)).unwrap();
+        self.run(|view| register_cluster_broker(view, command, true, true)).unwrap();
         self.run(|view| Ok(reconcile_directories(view, id))).unwrap();
         self.heartbeat(id, false);
         let snapshot = self.image.snapshot();
@@ -87,7 +87,7 @@ fn a_move_causes_no_unclean_election_and_a_restart_cancels_it() {
     cluster.heartbeat(BROKERS[1], false);
     cluster.suspend();
     let id = cluster.id();
-    let elected = cluster.run(|view| elect_replica_leader(view, id, ElectionType::Unclean));
+    let elected = cluster.run(|view| elect_partition_leader(view, id, ElectionType::Unclean));
     assert_eq!(elected, Err(CoordError::EligibleLeadersNotAvailable));
     cluster.restart(LEADER, &[DISK], &[]);
     let state = cluster.state();
@@ -114,7 +114,7 @@ fn an_unclean_election_prefers_an_outdated_replica_to_one_on_a_replaced_disk() {
     cluster.restart(LEADER, &[], &[]);
     cluster.heartbeat(BROKERS[1], false);
     let id = cluster.id();
-    cluster.run(|view| elect_replica_leader(view, id, ElectionType::Unclean)).unwrap();
+    cluster.run(|view| elect_partition_leader(view, id, ElectionType::Unclean)).unwrap();
     assert_eq!(cluster.state().leader, BROKERS[1]);
 }
 
