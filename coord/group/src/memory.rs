@@ -174,10 +174,10 @@ impl GroupMemory {
             Growth::Existing(bytes) => (bytes, limit * GROWTH_FACTOR),
         };
         let size_max = limit * (GROWTH_FACTOR + 1);
-        let credited = (!is_permanent).then_some(group_id);
+        let credited_group = (!is_permanent).then_some(group_id);
         if usage.reserve.admits(
             principal,
-            MemoryRequest { bytes, used, limit, admitted_up_to, size_max, group_id: credited },
+            MemoryRequest { bytes, used, limit, admitted_up_to, size_max, group_id: credited_group },
             group_usage,
         ) {
             return true;

@@ -17,7 +17,7 @@ use super::offsets::offset_tombstone;
 
 /// The first DescribeGroups version that returns GROUP_ID_NOT_FOUND (KIP-1043). Earlier versions only report
 /// the state Dead.
-const GROUP_ID_NOT_FOUND_FROM: i16 = 6;
+const FIRST_VERSION_WITH_GROUP_ID_NOT_FOUND: i16 = 6;
 
 impl GroupCoordinator {
     /// Lists the groups that match the state and type filters. Filters are case-insensitive, and an empty one
@@ -56,7 +56,7 @@ impl GroupCoordinator {
             group_state: ClassicGroupState::Dead.name().into(),
             ..DescribedGroup::default()
         };
-        if api_version >= GROUP_ID_NOT_FOUND_FROM {
+        if api_version >= FIRST_VERSION_WITH_GROUP_ID_NOT_FOUND {
             described.error_code = ErrorCode::GROUP_ID_NOT_FOUND.code();
             described.error_message = Some(message.into());
         }

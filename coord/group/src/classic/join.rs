@@ -19,9 +19,9 @@ use crate::ids::IdGenerator;
 const LOGGER: &str = "coord::group::classic::join";
 
 /// First version of JoinGroup in which clients must rejoin with their assigned member id (KIP-394).
-const MEMBER_ID_REQUIRED_FROM: i16 = 4;
+const FIRST_VERSION_WITH_MEMBER_ID_REQUIRED: i16 = 4;
 /// First version of JoinGroup in which the leader can be instructed to skip the assignment (KIP-814).
-const SKIP_ASSIGNMENT_FROM: i16 = 9;
+const FIRST_VERSION_WITH_SKIP_ASSIGNMENT: i16 = 9;
 /// The maximum number of members per group that have received an id but not yet rejoined with it.
 const MAX_PENDING_MEMBERS: usize = 10_000;
 
@@ -147,7 +147,7 @@ impl<'r> Join<'r> {
                     None => self.add(operation, member_id),
                 }
             }
-            None if self.context.api_version >= MEMBER_ID_REQUIRED_FROM => {
+            None if self.context.api_version >= FIRST_VERSION_WITH_MEMBER_ID_REQUIRED => {
                 if group.pending_join_members.len() >= MAX_PENDING_MEMBERS {
                     return self.reject(operation, "", ErrorCode::GROUP_MAX_SIZE_REACHED);
                 }
@@ -311,7 +311,7 @@ impl<'r> Join<'r> {
             group.metadata_record(timestamp_ms, Some(&member), |member| member.assignment.to_vec().into());
         let mut reply: JoinGroupResponse<'static> = operation.join_response(old_member_id, api_version);
         reply.member_id = owned(&member.member_id);
-        if api_version >= SKIP_ASSIGNMENT_FROM {
+        if api_version >= FIRST_VERSION_WITH_SKIP_ASSIGNMENT {
             reply.skip_assignment = is_leader;
             let entry = reply.members.iter_mut().find(|entry| entry.member_id == old_member_id);
             if let Some(entry) = entry {

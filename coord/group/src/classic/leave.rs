@@ -16,14 +16,14 @@ use crate::group::Group;
 const LOGGER: &str = "coord::group::classic::leave";
 
 /// First version of LeaveGroup that names several members.
-const BATCH_FROM: i16 = 3;
+const FIRST_VERSION_WITH_MEMBER_LIST: i16 = 3;
 
 impl GroupCoordinator {
     /// LeaveGroup, versions 0-5.
     pub fn leave_group(&mut self, context: &RequestContext<'_>, request: &LeaveGroupRequest<'_>) -> Output {
         self.advance_clock(context.now);
         let single_member;
-        let members = if context.api_version < BATCH_FROM {
+        let members = if context.api_version < FIRST_VERSION_WITH_MEMBER_LIST {
             let member_id = Cow::Borrowed(&*request.member_id);
             single_member = [MemberIdentity { member_id, ..MemberIdentity::default() }];
             &single_member[..]
@@ -75,7 +75,7 @@ pub(crate) fn for_version(
     mut reply: LeaveGroupResponse<'static>,
     api_version: i16,
 ) -> LeaveGroupResponse<'static> {
-    if api_version < BATCH_FROM
+    if api_version < FIRST_VERSION_WITH_MEMBER_LIST
         && let [member] = &reply.members[..]
     {
         reply.error_code = member.error_code;

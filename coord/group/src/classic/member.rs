@@ -30,7 +30,7 @@ pub struct ClassicProtocol {
 #[derive(Debug)]
 pub struct ClassicMember {
     pub member_id: Rc<str>,
-    /// The static membership id (KIP-345), if the member is static.
+    /// The group instance id (KIP-345), if the member is static.
     pub group_instance_id: Option<Rc<str>>,
     pub client_id: Rc<str>,
     /// Address the client connects from.

@@ -234,7 +234,7 @@ impl ClassicGroup {
         }
         if let Some(instance) = &member.group_instance_id {
             let previous = self.static_members.insert(instance.clone(), member.member_id.clone());
-            assert!(previous.is_none(), "a static membership id of group {} is used twice", self.group_id);
+            assert!(previous.is_none(), "a group instance id of group {} is used twice", self.group_id);
         }
         self.remove_pending(&member.member_id);
         self.update_counters(&member, true);

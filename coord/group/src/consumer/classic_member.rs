@@ -18,11 +18,11 @@ use super::topics::TopicsView;
 use crate::record::GroupRecord;
 
 /// The first JoinGroup version in which new members must rejoin with their issued id (KIP-394).
-const MEMBER_ID_REQUIRED_FROM: i16 = 4;
+const FIRST_VERSION_WITH_MEMBER_ID_REQUIRED: i16 = 4;
 
 /// Whether the request must fail with MEMBER_ID_REQUIRED.
 pub(super) fn needs_member_id(api_version: i16, request: &JoinGroupRequest<'_>) -> bool {
-    api_version >= MEMBER_ID_REQUIRED_FROM
+    api_version >= FIRST_VERSION_WITH_MEMBER_ID_REQUIRED
         && request.member_id.is_empty()
         && request.group_instance_id.is_none()
 }

@@ -9,7 +9,7 @@ use super::topics::TopicsView;
 
 /// The first OffsetCommit version that can return STALE_MEMBER_EPOCH. Consumer protocol members must use at
 /// least this version.
-const OFFSET_COMMIT_WITH_MEMBER_EPOCH: i16 = 9;
+const FIRST_VERSION_WITH_MEMBER_EPOCH: i16 = 9;
 
 impl ConsumerGroup {
     /// Checks that the member may commit offsets of `partitions` (topic names and indexes) at this epoch. A
@@ -27,7 +27,7 @@ impl ConsumerGroup {
             return Ok(());
         }
         let member = self.members.get(member_id).ok_or(ErrorCode::UNKNOWN_MEMBER_ID)?;
-        if !member.uses_classic_protocol() && api_version < OFFSET_COMMIT_WITH_MEMBER_EPOCH {
+        if !member.uses_classic_protocol() && api_version < FIRST_VERSION_WITH_MEMBER_EPOCH {
             return Err(ErrorCode::UNSUPPORTED_VERSION);
         }
         check_commit_epoch(member, member_epoch, topics, partitions)

@@ -36,7 +36,7 @@ pub(crate) struct ConsumerContext {
     /// The version of the latest view that added topics.
     version_with_new_topics: i64,
     /// The groups whose metadata hash has been checked since topics last changed.
-    up_to_date: BTreeSet<Rc<str>>,
+    checked_groups: BTreeSet<Rc<str>>,
     /// Per-group config overrides, by group id.
     overrides: Rc<BTreeMap<String, GroupOverrides>>,
 }
@@ -53,7 +53,7 @@ impl GroupCoordinator {
         }
         if !changed.is_empty() {
             // Each group rechecks its metadata hash on its next heartbeat. Most are unaffected.
-            context.up_to_date.clear();
+            context.checked_groups.clear();
         }
         context.topics = topics.clone();
         Output::default()
@@ -139,12 +139,12 @@ impl GroupCoordinator {
 
     /// Whether topics may have changed since the group's metadata hash was last checked.
     pub(super) fn needs_topic_check(&self, group_id: &str) -> bool {
-        !self.consumer.up_to_date.contains(group_id)
+        !self.consumer.checked_groups.contains(group_id)
     }
 
     pub(super) fn mark_topics_checked(&mut self, group_id: &str) {
         if self.needs_topic_check(group_id) {
-            self.consumer.up_to_date.insert(group_id.into());
+            self.consumer.checked_groups.insert(group_id.into());
         }
     }
 
@@ -389,7 +389,7 @@ impl GroupCoordinator {
 
     fn remove_consumer_group(&mut self, group_id: &str) {
         let Some((group_id, Group::Consumer(group))) = self.groups.remove(group_id) else { return };
-        self.consumer.up_to_date.remove(&group_id);
+        self.consumer.checked_groups.remove(&group_id);
         for member_id in group.members.keys() {
             self.cancel_consumer_timers(&group_id, member_id);
         }
@@ -462,7 +462,7 @@ impl GroupCoordinator {
     pub(crate) fn on_consumer_append_rejected(&mut self, records: &[GroupRecord<'static>]) {
         let groups: BTreeSet<Rc<str>> = records.iter().filter_map(group_id).map(Rc::from).collect();
         for group_id in groups {
-            self.consumer.up_to_date.remove(&group_id);
+            self.consumer.checked_groups.remove(&group_id);
             self.timers.cancel(&Timer::ConsumerDowngraded(group_id.clone()));
             self.start_missing_timers(&group_id);
         }

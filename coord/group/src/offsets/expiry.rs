@@ -163,8 +163,8 @@ impl GroupCoordinator {
                 }
             }
         }
-        let has_pending = matches!(group, Group::Classic(group) if group.has_pending_members());
-        if !has_live_offsets && group.is_empty() && !has_pending {
+        let has_pending_members = matches!(group, Group::Classic(group) if group.has_pending_members());
+        if !has_live_offsets && group.is_empty() && !has_pending_members {
             if !budget.take(group_id, "") {
                 return ScanOutcome::BatchFull;
             }

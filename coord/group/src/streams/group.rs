@@ -107,7 +107,7 @@ impl StreamsGroup {
 
     /// Whether the group has members and the topic is an input of its topology.
     pub fn is_subscribed_to(&self, topic: &str) -> bool {
-        !self.is_empty() && self.topology.readers.contains_key(topic)
+        !self.is_empty() && self.topology.subtopology_by_input.contains_key(topic)
     }
 
     pub(super) fn needs_assignment(&self) -> bool {

@@ -63,7 +63,7 @@ impl Layout {
 /// joins have one.
 pub(super) fn check_resolvable(topology: &Topology) -> Result<(), GroupError> {
     let counts = propagate(topology, |_| 1);
-    match topology.readers.keys().find(|topic| !counts.contains_key(*topic)) {
+    match topology.subtopology_by_input.keys().find(|topic| !counts.contains_key(*topic)) {
         Some(topic) => Err(invalid_topology(format!(
             "Cannot derive the partition count of repartition topic {topic}: it has no writer, or only writers in a cycle."
         ))),
@@ -138,14 +138,16 @@ fn propagate(topology: &Topology, source_count: impl Fn(&str) -> usize) -> Count
         );
     }
     let mut queue: BinaryHeap<_> =
-        counts.iter().map(|(name, count)| (*count, &topology.readers[name])).collect();
+        counts.iter().map(|(name, count)| (*count, &topology.subtopology_by_input[name])).collect();
     let mut visited = BTreeSet::new();
     while let Some((count, id)) = queue.pop() {
         if !visited.insert(id) {
             continue;
         }
         for sink in &topology.subtopologies[id].repartition_sinks {
-            if let Some(reader) = topology.readers.get(sink).filter(|_| !counts.contains_key(sink)) {
+            if let Some(reader) =
+                topology.subtopology_by_input.get(sink).filter(|_| !counts.contains_key(sink))
+            {
                 counts.insert(sink.clone(), count);
                 queue.push((count, reader));
             }

@@ -25,8 +25,11 @@ impl StreamsGroup {
             return Err(ErrorCode::UNSUPPORTED_VERSION);
         }
         let is_owned_since = |(topic, partition): (&str, i32)| {
-            let task =
-                self.topology.readers.get(topic).map(|id| TaskId { subtopology: id.clone(), partition });
+            let task = self
+                .topology
+                .subtopology_by_input
+                .get(topic)
+                .map(|id| TaskId { subtopology: id.clone(), partition });
             task.and_then(|task| current.assignment_epochs.get(&task))
                 .is_some_and(|assigned_at| *assigned_at <= epoch)
         };

@@ -163,7 +163,7 @@ impl HeartbeatOutcome<'_> {
         // Sort by descending partition count, so that the search for a task's inputs can stop at the first
         // topic that lacks its partition.
         let mut inputs = Inputs::new();
-        for (topic, subtopology) in &self.group.topology.readers {
+        for (topic, subtopology) in &self.group.topology.subtopology_by_input {
             inputs
                 .entry(subtopology)
                 .or_default()

@@ -34,7 +34,7 @@ pub(super) struct Topology {
     pub epoch: i32,
     pub subtopologies: BTreeMap<Rc<str>, Subtopology>,
     /// For each input topic, the subtopology that reads it.
-    pub readers: BTreeMap<Rc<str>, Rc<str>>,
+    pub subtopology_by_input: BTreeMap<Rc<str>, Rc<str>>,
     /// The estimated memory of the topology and its `Layout`.
     pub bytes: usize,
 }
@@ -44,7 +44,9 @@ impl Topology {
         let mut topology = Topology { epoch: value.epoch, ..Topology::default() };
         for entry in &value.subtopologies {
             let (id, subtopology) = (Rc::<str>::from(&*entry.subtopology_id), Subtopology::from_value(entry));
-            topology.readers.extend(subtopology.inputs().map(|topic| (topic.clone(), id.clone())));
+            topology
+                .subtopology_by_input
+                .extend(subtopology.inputs().map(|topic| (topic.clone(), id.clone())));
             topology.bytes += id.len() + subtopology.bytes();
             topology.subtopologies.insert(id, subtopology);
         }
