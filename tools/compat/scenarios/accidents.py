@@ -11,10 +11,9 @@ from collections.abc import Callable
 from functools import partial
 
 from broker import Report
-from s3 import BUCKET, S3
+from s3 import S3
 from tiering import catalog, damage, ownership, restores, retention
 from tiering.case import Case
-from tiering.clients import wait_until
 
 CASES: dict[str, Callable[[Case], None]] = {
     "catalog-bit": catalog.flipped_bit,
@@ -47,8 +46,6 @@ def main() -> int:
     if unknown := [name for name in names if name not in CASES]:
         parser.error(f"unknown case {unknown[0]}; the cases are {', '.join(CASES)}")
     report, s3 = Report("accidents"), S3()
-    # A new server takes a while to store its first object.
-    wait_until("the S3 server stores objects", lambda: s3.put(f"{BUCKET}/probe", bytes(4096)))
     for number, name in enumerate(names):
         case, started, failed = Case(name, report, s3, f"{number}-{name}"), time.monotonic(), report.failed
         try:

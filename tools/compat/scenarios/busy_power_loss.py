@@ -22,14 +22,15 @@ TOPIC, PARTITIONS, REPLICAS = "busy", 3, 3
 TIMEOUT_SECONDS = 120
 IN_FLIGHT = 30
 
-# The checksum of each acknowledged record, by partition and offset.
-Ledger = dict[tuple[int, int], int]
+# The partition, offset and checksum of each acknowledged record. librdkafka has no offset for a batch that it
+# reports as delivered because the next one was acknowledged.
+Ledger = set[tuple[int, int | None, int]]
 
 
 def produce_until_power_loss(cluster: FaultyCluster, ledger: Ledger, rng: random.Random, report: Report) -> None:
     def delivered(error: Any, message: Any) -> None:
         if error is None:
-            ledger[message.partition(), message.offset()] = zlib.crc32(message.value())
+            ledger.add((message.partition(), message.offset(), zlib.crc32(message.value())))
 
     def send(count: int) -> None:
         for number in range(count):
@@ -50,15 +51,15 @@ def produce_until_power_loss(cluster: FaultyCluster, ledger: Ledger, rng: random
 
 def unread(cluster: FaultyCluster, ledger: Ledger) -> Ledger:
     """The acknowledged records that cannot be read as they were written."""
-    missing = dict(ledger)
+    missing = set(ledger)
     consumer = quiet(Consumer, {"bootstrap.servers": cluster.bootstrap, "group.id": "unused", "enable.auto.commit": False, "check.crcs": True})
     consumer.assign([TopicPartition(TOPIC, partition, 0) for partition in range(PARTITIONS)])
     deadline = time.monotonic() + TIMEOUT_SECONDS
     while missing and time.monotonic() < deadline:
         for message in consumer.consume(100, 0.2):
-            place = message.partition(), message.offset()
-            if message.error() is None and missing.get(place) == zlib.crc32(message.value()):
-                del missing[place]
+            if message.error() is None:
+                checksum = zlib.crc32(message.value())
+                missing -= {(message.partition(), offset, checksum) for offset in (message.offset(), None)}
     consumer.close()
     return missing
 
@@ -76,7 +77,7 @@ def main() -> int:
     wait_until("three brokers", lambda: len(admin.list_topics(timeout=10).brokers) == REPLICAS, TIMEOUT_SECONDS)
     topic = NewTopic(TOPIC, PARTITIONS, REPLICAS, config={"min.insync.replicas": "2", "segment.bytes": str(2 << 20)})
     admin.create_topics([topic])[TOPIC].result(TIMEOUT_SECONDS)
-    ledger: Ledger = {}
+    ledger: Ledger = set()
     for loss in range(1, options.losses + 1):
         produce_until_power_loss(cluster, ledger, rng, report)
         cluster.restart(list(cluster.brokers))

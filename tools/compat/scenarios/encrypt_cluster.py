@@ -112,15 +112,16 @@ class Change:
         """Step 3."""
         return [f"listeners=SASL_SSL://{self.secured[node]}", *self.security(), "super_users=User:admin", "cluster_tls=required"]
 
-    def brokerctl(self, *arguments: str, said: str = "") -> None:
-        command = [os.environ["BROKERCTL_BIN"], "--bootstrap", ",".join(self.secured.values()), "--command-config", str(self.folder / "admin.properties"), *arguments]
-        subprocess.run(command, input=said, text=True, check=True, stdout=subprocess.DEVNULL, timeout=PATIENCE_SECONDS)
+    def brokerctl(self, *arguments: str, said: str = "", node: int = 1) -> str:
+        command = [os.environ["BROKERCTL_BIN"], "--bootstrap", self.secured[node], "--command-config", str(self.folder / "admin.properties"), *arguments]
+        return subprocess.check_output(command, input=said, text=True, timeout=PATIENCE_SECONDS)
 
     def move_clients(self) -> None:
         """Step 2: users with rights, and clients that log in."""
         self.brokerctl("user", "set", "app", said="app-secret\n")
         self.brokerctl("acl", "add", "User:app", "--topic", TOPIC, "--operation", "write")
         self.brokerctl("acl", "add", "User:app", "--topic", TOPIC, "--group", GROUP, "--operation", "read")
+        wait_until("all nodes have the last ACL", lambda: all(GROUP in self.brokerctl("acl", "list", node=node) for node in self.secured))
         admin = (self.folder / "admin.conf").read_text()
         (self.folder / "app.conf").write_text(admin.replace("=admin-secret", "=app-secret").replace("=admin\n", "=app\n"))
         os.environ["KCAT_CONFIG"] = str(self.folder / "app.conf")

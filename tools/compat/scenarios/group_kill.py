@@ -162,8 +162,8 @@ def main():
             problems = ledger.problems(before, committed(broker.bootstrap, group, TOPIC))
             if not report.check(not problems, "; ".join([f"after kill {kill + 1}: {group} has its offsets", *problems])):
                 return report.close(broker)
-    wait(lambda: all(settled(members[group]) for group in GROUPS), "every partition of every group has one owner")
-    report.check(all(settled(members[group]) for group in GROUPS), "every group has settled: each partition is owned once")
+    has_settled = wait(lambda: all(settled(members[group]) for group in GROUPS), "every partition of every group has one owner")
+    report.check(has_settled, "every group has settled: each partition is owned once")
     feeder.stopping.set()
     feeder.join(DEADLINE)
     wait(lambda: all(sum(committed(broker.bootstrap, group, TOPIC).values()) == feeder.delivered for group in GROUPS), "everything is read and committed")
@@ -188,8 +188,9 @@ def wait(holds, what):
     while not holds():
         if time.monotonic() > deadline:
             print(f"   group-kill: not within {DEADLINE} s: {what}", flush=True)
-            return
+            return False
         time.sleep(0.1)
+    return True
 
 
 sys.exit(main())

@@ -91,10 +91,11 @@ class Group:
         consumer.subscribe([self.topic])
         while not self.stopping.is_set():
             messages = [message for message in consumer.consume(at_once, 0.1) if message.error() is None]
-            for message in messages:
-                self.offsets[message.partition()].append(message.offset())
+            # Commit first, so that waiting for a record also waits for its commit.
             if messages:
                 consumer.commit(asynchronous=False)
+            for message in messages:
+                self.offsets[message.partition()].append(message.offset())
         consumer.close()
 
     def stop(self) -> None:
@@ -191,7 +192,7 @@ def fill(report: Report, topics: list[str], megabytes: int) -> None:
 
 
 class Tool:
-    """`brokerctl migrate`, and what it has said."""
+    """`brokerctl migrate`, and the output of its latest process."""
 
     def __init__(self, new: Broker) -> None:
         self.line = [os.environ["BROKERCTL_BIN"], "--json", "migrate", "--from", OLD, "--to", new.bootstrap]
@@ -199,7 +200,7 @@ class Tool:
         self.process: subprocess.Popen[bytes] | None = None
 
     def start(self) -> None:
-        with open(self.said, "ab") as said:
+        with open(self.said, "wb") as said:
             self.process = subprocess.Popen(self.line, stdout=said, stderr=said)
         atexit.register(self.process.kill)
 
@@ -358,6 +359,9 @@ def main() -> int:
     checked = tool.event("checked") or {}
     report.check(checked.get("different") == 0 and checked.get("same", 0) > 0, f"the tool has compared {checked.get('same')} records")
     report.say(f"copied and compared in {time.monotonic() - began:.0f} s, with {options.kills} kills of the tool and one of the new broker")
+
+    # After the switch, a partition without a committed offset is an error.
+    wait_until("each group has committed in every partition", lambda: all(all(group.offsets.values()) for group in groups), SECONDS)
 
     # The switch, as docs/migrate.md has it.
     load.stop()

@@ -141,8 +141,9 @@ def die_in_the_middle(broker, report):
     run("ip", "link", "set", LINK, "up")
     reader.kill()
     reader.wait()
-    pending = broker.zero_copy()
-    report.check(pending["send_calls"] == pending["completed"], f"the kernel has named every such send: {pending}")
+    # A fetch may have arrived after the link came back.
+    completed = broker.wait_for(lambda: (counts := broker.zero_copy())["send_calls"] == counts["completed"])
+    report.check(completed, f"the kernel has named every such send: {broker.zero_copy()}")
 
 
 def stop_under_a_reader(broker, report):

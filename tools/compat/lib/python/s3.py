@@ -78,6 +78,8 @@ class S3:
         atexit.register(self.kill)
         self.start()
         wait_until("the S3 server has created the bucket", lambda: self.put(BUCKET), 120, pause=0.5)
+        # A new server takes a while to store its first object.
+        wait_until("the S3 server stores objects", lambda: self.put(f"{BUCKET}/probe", bytes(4096)), 120, pause=0.5)
 
     def start(self) -> None:
         options = [f"-dir={self.folder}", "-ip=127.0.0.1", "-s3", "-s3.port.iceberg=0", "-master.telemetry=false", "-master.volumeSizeLimitMB=256", "-volume.max=100"]

@@ -1,5 +1,6 @@
 """The brokers, the bucket and the checks of one case."""
 
+import os
 import signal
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -29,6 +30,8 @@ def data_dir(broker: Broker) -> Path:
 def suspended(broker: Broker) -> Iterator[None]:
     broker.process.send_signal(signal.SIGSTOP)
     try:
+        # The signal is asynchronous. This returns once all threads have stopped.
+        os.waitid(os.P_PID, broker.process.pid, os.WSTOPPED | os.WEXITED | os.WNOWAIT)
         yield
     finally:
         broker.process.send_signal(signal.SIGCONT)
