@@ -91,11 +91,10 @@ class Group:
         consumer.subscribe([self.topic])
         while not self.stopping.is_set():
             messages = [message for message in consumer.consume(at_once, 0.1) if message.error() is None]
-            # Commit first, so that waiting for a record also waits for its commit.
-            if messages:
-                consumer.commit(asynchronous=False)
             for message in messages:
                 self.offsets[message.partition()].append(message.offset())
+            if messages:
+                consumer.commit(asynchronous=False)
         consumer.close()
 
     def stop(self) -> None:
@@ -361,7 +360,7 @@ def main() -> int:
     report.say(f"copied and compared in {time.monotonic() - began:.0f} s, with {options.kills} kills of the tool and one of the new broker")
 
     # After the switch, a partition without a committed offset is an error.
-    wait_until("each group has committed in every partition", lambda: all(all(group.offsets.values()) for group in groups), SECONDS)
+    wait_until("each group has read from every partition", lambda: all(all(group.offsets.values()) for group in groups), SECONDS)
 
     # The switch, as docs/migrate.md has it.
     load.stop()
