@@ -154,6 +154,7 @@ fn the_console_shows_the_clients_of_other_brokers() {
     assert_eq!(post(console, "/v1/client-metrics/subscriptions", &invalid).0, 409);
 
     let payload = [gauge("a", 1.5), gauge("b", f64::NAN)].concat();
+    receiver.wait_for_metadata();
     let push = new_push(console, &payload);
     assert_eq!(send(receiver, &push), ErrorCode::NONE, "all brokers compute the same subscription id");
     let id = uuid_text(push.client_instance_id);

@@ -77,6 +77,7 @@ fn a_three_node_cluster_survives_the_loss_of_its_active_controller() {
         // The broker that received the request lists the topic immediately, the others eventually.
         assert_eq!(leaders(cluster.node(id), &name).len(), 6);
         cluster.wait_on_all_nodes(|broker| leaders(broker, &name).len() == 6);
+        cluster.wait_for_metadata();
         let expected_leaders = leaders(cluster.node(1), &name);
         assert_eq!(expected_leaders.iter().copied().collect::<BTreeSet<i32>>(), BTreeSet::from([1, 2, 3]));
         for id in 2..=3 {

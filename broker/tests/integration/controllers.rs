@@ -103,6 +103,7 @@ fn a_cluster_with_dedicated_controllers_survives_the_loss_of_a_leader_and_of_the
     let bootstrap = &brokers[&alive[0]];
     wait_until(|| ids_in_metadata(bootstrap) == alive);
     wait_until(|| partitions(bootstrap, "orders").iter().all(|(leader, ..)| alive.contains(leader)));
+    cluster.wait_for_metadata();
     let sum_over_controllers =
         |name: &str| cluster.running().iter().map(|id| cluster.node(*id).metric(name)).sum::<f64>();
     assert_eq!(
@@ -134,6 +135,7 @@ fn brokers_keep_serving_while_the_only_controller_is_down_and_all_nodes_stop_cle
     let brokers = join_brokers(&cluster, 2..=3);
     let bootstrap = &brokers[&2];
     brokerctl(bootstrap, "topic create orders --partitions 2 --replication-factor 2", "");
+    brokers[&3].wait_for_metadata();
     assert_eq!(cluster.terminate(1), Some(0));
     // The metadata cannot change now, but existing partitions stay available.
     brokerctl(bootstrap, "produce orders", &numbers(1..=50));
@@ -141,6 +143,7 @@ fn brokers_keep_serving_while_the_only_controller_is_down_and_all_nodes_stop_cle
     cluster.restart(1);
     wait_until(|| cluster.node(1).metric("kafka_controller_active_broker_count") == 2.0);
     brokerctl(bootstrap, "topic create after --partitions 2 --replication-factor 2", "");
+    brokers[&3].wait_for_metadata();
     brokerctl(&brokers[&3], "produce after", &numbers(1..=10));
     assert_eq!(read(bootstrap, "after").len(), 10);
     for (_, broker) in brokers {

@@ -64,6 +64,7 @@ fn groups_resume_after_their_only_replica_restarts_and_after_reassignments() {
     consume_next(cluster.node(1), 1);
 
     assert_eq!(cluster.terminate(2), Some(0));
+    cluster.wait_for_metadata();
     let (code, message) =
         try_brokerctl(cluster.node(1), "--timeout 2 produce demo", "x\n").expect_err("down");
     let expected = "partition 0 of 'demo' has no leader: its replica is on broker 2, which is down";

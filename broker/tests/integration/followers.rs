@@ -66,6 +66,7 @@ fn wait_for_isr(cluster: &RunningCluster, topic: &str, isr: &[i32]) -> Partition
         state = states[0].clone().filter(|first| first.isr == isr && isr.contains(&first.leader));
         state.is_some() && states.iter().all(|other| *other == state)
     });
+    cluster.wait_for_metadata();
     state.expect("set by the wait")
 }
 

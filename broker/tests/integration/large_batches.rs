@@ -93,6 +93,7 @@ fn produce(broker: &RunningBroker, partition: i32, value_bytes: usize) -> ErrorC
 fn a_large_batch_reaches_all_replicas_and_other_partitions_of_its_leader_stay_in_sync() {
     let cluster = RunningCluster::start(3, &SETTINGS);
     create_topic(cluster.node(1));
+    cluster.wait_for_metadata();
     cluster.wait_on_all_nodes(is_all_in_sync);
     let states = partitions(cluster.node(1));
     let (large, leader) = (0, states[&0].0);

@@ -217,6 +217,7 @@ fn a_replica_that_is_reassigned_while_its_broker_is_down_is_removed_from_any_dir
         RunningCluster::start(3, &[&SMALL_JOURNAL_SETTINGS[..], &["extra_data_dirs=b"]].concat());
     brokerctl(cluster.node(1), "topic create t --partitions 1 --replication-factor 3", "");
     fill(cluster.node(1), "t", 1);
+    cluster.wait_for_metadata();
     let second = second_directory(&cluster, 3);
     move_all(cluster.node(3), "t", &second);
     assert_eq!(cluster.terminate(3), Some(0));
@@ -315,6 +316,7 @@ fn replicas_and_coordinators_move_between_directories_while_records_arrive() {
             .sum::<i64>()
     };
     assert_eq!(committed(), 1);
+    cluster.wait_for_metadata();
     let is_done = AtomicBool::new(false);
     let last = std::thread::scope(|scope| {
         let producer = scope.spawn(|| {
@@ -355,6 +357,7 @@ fn a_broker_restarts_without_its_failed_disk_and_catches_up_on_a_new_one() {
         RunningCluster::start(3, &[&SMALL_JOURNAL_SETTINGS[..], &["extra_data_dirs=b"]].concat());
     brokerctl(cluster.node(1), "topic create t --partitions 4 --replication-factor 3", "");
     fill(cluster.node(1), "t", 4);
+    cluster.wait_for_metadata();
     let (data, second) = (cluster.data_dir(3), second_directory(&cluster, 3));
     let healthy = placement(cluster.node(3), "t")["data"].clone();
     brokerctl(cluster.node(1), "topic create large --partitions 2 --replication-factor 3", "");

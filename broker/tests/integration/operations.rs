@@ -80,6 +80,8 @@ fn the_loss_of_a_broker_shows_in_metrics_and_in_brokerctl_cluster() {
     // Kill a node other than the active controller, to avoid a controller failover.
     let lost = usize::try_from(leader % 3 + 1).expect("small");
     cluster.kill(lost);
+    cluster.wait_on_all_nodes(|broker| broker.metric("kafka_controller_fenced_broker_count") > 0.0);
+    cluster.wait_for_metadata();
     wait_until(|| metric_total(&cluster, "kafka_server_replicamanager_under_min_isr_partition_count") == 6.0);
     assert_eq!(metric_total(&cluster, "kafka_server_replicamanager_under_replicated_partitions"), 6.0);
     assert_eq!(
@@ -355,6 +357,7 @@ fn a_partition_with_fewer_replicas_than_the_minimum_isr_accepts_writes_during_a_
     brokerctl(bootstrap, "topic create t --replication-factor 1 --config min.insync.replicas=2", "");
     brokerctl(bootstrap, "produce t", &format!("{}\n", "x".repeat(1_000)).repeat(4_000));
     brokerctl(bootstrap, "partition move t --to 1,2,3 --no-wait --throttle 1000", "");
+    cluster.wait_for_metadata();
     cluster.wait_on_all_nodes(|broker| replicas(broker, "t") == (vec![vec![1, 2, 3]], false));
     brokerctl(bootstrap, "produce t", "during the move\n");
     assert_eq!(brokerctl(bootstrap, "consume t --from 4000", ""), "during the move\n");

@@ -78,6 +78,7 @@ fn wait_until_all_in_sync(cluster: &RunningCluster, expected: &[i32]) {
         states.len() == PARTITIONS as usize
             && states.values().all(|(leader, isr)| *leader > 0 && *isr == expected)
     });
+    cluster.wait_for_metadata();
 }
 
 fn batch(partition: i32, sequence: i32) -> Vec<u8> {

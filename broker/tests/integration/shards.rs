@@ -153,6 +153,7 @@ fn new_topics_replicate_between_brokers_with_different_numbers_of_shards() {
     brokerctl(&joined, &format!("produce {TOPIC}"), &numbers(1..=400));
     assert!(replicas(&joined, TOPIC).1);
     for broker in [cluster.node(1), cluster.node(2), cluster.node(3), &joined] {
+        broker.wait_for_metadata();
         wait_until(|| partitions_by_shard(broker).iter().sum::<usize>() >= 25);
         let counts = partitions_by_shard(broker);
         assert!(counts.iter().max().unwrap() - counts.iter().min().unwrap() <= 1, "{counts:?}");

@@ -238,6 +238,7 @@ fn four_letter_words_report_that_a_tree_below_its_minimum_isr_is_not_served() {
 fn a_client_is_disconnected_from_a_hung_leader_and_keeps_its_session() {
     let cluster = RunningCluster::start(3, &["zookeeper_listen=127.0.0.1:0"]);
     create(&mut connect(cluster.node(1)), "/a", "", 0).expect("created");
+    cluster.wait_for_metadata();
     cluster.wait_on_all_nodes(|node| replicas(node, "__znodes").1);
     let leader = (1..=3)
         .find(|id| four_letter_word(cluster.node(*id), "srvr").contains("Mode: leader"))

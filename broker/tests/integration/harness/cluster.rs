@@ -202,6 +202,11 @@ impl RunningCluster {
         (1..=self.nodes.len()).filter(|id| self.nodes[id - 1].is_some()).collect()
     }
 
+    /// Waits until all running nodes have applied the metadata committed so far. Needs a quorum.
+    pub(crate) fn wait_for_metadata(&self) {
+        self.nodes.iter().flatten().for_each(RunningBroker::wait_for_metadata);
+    }
+
     /// Waits until `condition` has held on each running node in turn.
     pub(crate) fn wait_on_all_nodes(&self, mut condition: impl FnMut(&RunningBroker) -> bool) {
         for id in self.running() {

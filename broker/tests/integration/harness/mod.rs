@@ -11,6 +11,10 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
+use protocol::messages::ListPartitionReassignmentsRequest;
+
+use crate::client::Client;
+
 /// The timeout of every wait in the tests. Reaching it means a failure.
 pub(crate) const DEADLINE: Duration = Duration::from_secs(60);
 
@@ -115,6 +119,13 @@ impl RunningBroker {
         let ready: serde_json::Value = serde_json::from_str(&text).expect("JSON");
         let address = |name: &str| ready[name].as_str().expect("text").parse().expect("an address");
         (self.kafka, self.admin) = (address("kafka"), address("admin"));
+    }
+
+    /// Waits until all shards have applied the metadata committed so far, as they must before the node
+    /// relays a response of the active controller. A Metadata response shows only one shard's state.
+    pub(crate) fn wait_for_metadata(&self) {
+        let request = ListPartitionReassignmentsRequest::default();
+        assert_eq!(Client::new(self).call(&request, 0, |response| response.error_code), 0);
     }
 
     pub(crate) fn has_exited(&mut self) -> bool {

@@ -200,10 +200,12 @@ fn a_hidden_topic_on_a_stopped_broker_is_not_mistaken_for_absent() {
     brokerctl(cluster.node(1), "acl add User:ANONYMOUS --topic _schemas --operation all --deny", "");
     let plan = format!("migrate --dry-run --no-access --topic orders --from {}", cluster.node(1).kafka);
     let warns = || try_brokerctl(&new, &plan, "").map(|text| text.contains("no permission to read _schemas"));
+    cluster.wait_for_metadata();
     assert_eq!(warns(), Ok(false));
     cluster.terminate(3);
     wait_until(|| warns() == Ok(true));
     brokerctl(cluster.node(1), "acl add User:ANONYMOUS --topic __broker_schemas --operation all --deny", "");
     brokerctl(cluster.node(1), "acl add User:ANONYMOUS --cluster --operation describe", "");
+    cluster.wait_for_metadata();
     assert!(brokerctl(&new, &plan, "").contains("while a source broker is down"));
 }

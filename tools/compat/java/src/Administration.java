@@ -95,7 +95,9 @@ final class Administration extends Suite {
     }
 
     private ConfigResource newTopic(String suffix) throws Exception {
-        return new ConfigResource(ConfigResource.Type.TOPIC, topic(suffix, 1));
+        String name = topic(suffix, 1);
+        awaitMetadata();
+        return new ConfigResource(ConfigResource.Type.TOPIC, name);
     }
 
     private ConfigResource broker() throws Exception {
@@ -114,6 +116,7 @@ final class Administration extends Suite {
     private void topicConfigs() throws Exception {
         ConfigResource topic = newTopic("configs");
         alter(topic, op(OpType.SET, "retention.ms", "86400000"), op(OpType.SET, "max.message.bytes", "2000000"));
+        awaitMetadata();
         becomes(topic, "retention.ms", "86400000", ConfigSource.DYNAMIC_TOPIC_CONFIG);
         ConfigEntry retention = config(topic, "retention.ms");
         same(retention.type(), ConfigEntry.ConfigType.LONG, "type");
@@ -184,6 +187,7 @@ final class Administration extends Suite {
         String usual = config(group, "consumer.session.timeout.ms").value();
         check(Set.of("45000", "6000").contains(usual), "the default session is " + usual);
         alter(group, op(OpType.SET, "consumer.session.timeout.ms", "50000"));
+        awaitMetadata();
         becomes(group, "consumer.session.timeout.ms", "50000", ConfigSource.DYNAMIC_GROUP_CONFIG);
         refused(InvalidConfigurationException.class, () -> { alter(group, op(OpType.SET, "consumer.session.timeout.ms", "1")); return null; });
         refused(InvalidConfigurationException.class, () -> { alter(group, op(OpType.SET, "no.such.config", "1")); return null; });
@@ -215,12 +219,14 @@ final class Administration extends Suite {
 
     private void createPartitions() throws Exception {
         String topic = topic("partitions", 2);
+        awaitMetadata();
         Callable<Integer> count = () -> get(admin.describeTopics(List.of(topic)).allTopicNames()).get(topic).partitions().size();
         get(admin.createPartitions(Map.of(topic, NewPartitions.increaseTo(9)), new CreatePartitionsOptions().validateOnly(true)).all());
         same(count.call(), 2, "partitions after a validation");
         get(admin.createPartitions(Map.of(topic, NewPartitions.increaseTo(4))).all());
         eventually("there are four", () -> count.call() == 4);
         get(admin.createPartitions(Map.of(topic, NewPartitions.increaseTo(5, List.of(replicas())))).all());
+        awaitMetadata();
         eventually("there are five", () -> count.call() == 5);
         produce(topic, 4, 0, 3);
         TopicPartition four = new TopicPartition(topic, 4);
@@ -264,6 +270,7 @@ final class Administration extends Suite {
 
     private void logDirs() throws Exception {
         String topic = topic("log-dirs", 2);
+        awaitMetadata();
         TopicPartition zero = new TopicPartition(topic, 0), one = new TopicPartition(topic, 1);
         produce(topic, 0, 0, 100);
         var dirs = get(admin.describeLogDirs(List.of(node())).allDescriptions()).get(node());

@@ -129,6 +129,7 @@ final class Clients extends Suite {
         String name = PREFIX + "-admin";
         CreateTopicsResult created = admin.createTopics(List.of(new NewTopic(name, 5, (short) REPLICATION_FACTOR).configs(KEEP_EVERYTHING)));
         get(created.all());
+        awaitMetadata();
         check(get(created.numPartitions(name)) == 5, "five partitions are told");
         check(get(created.config(name)).get("retention.ms").value().equals("-1"), "the topic's configuration is told");
         eventually("the new topic is listed", () -> get(admin.listTopics().names()).contains(name));

@@ -11,12 +11,10 @@ import org.apache.kafka.clients.admin.Admin;
 import org.apache.kafka.clients.admin.AlterConfigOp;
 import org.apache.kafka.clients.admin.ConfigEntry;
 import org.apache.kafka.clients.admin.ListShareGroupOffsetsSpec;
-import org.apache.kafka.clients.admin.NewTopic;
 import org.apache.kafka.clients.consumer.ConsumerRecord;
 import org.apache.kafka.clients.consumer.KafkaConsumer;
 import org.apache.kafka.clients.producer.KafkaProducer;
 import org.apache.kafka.clients.producer.ProducerRecord;
-import org.apache.kafka.common.Node;
 import org.apache.kafka.common.TopicPartition;
 import org.apache.kafka.common.config.ConfigResource;
 import org.apache.kafka.common.header.Header;
@@ -63,14 +61,8 @@ final class ShareQueue implements AutoCloseable {
         awaitMetadata();
     }
 
-    /** Brokers apply metadata in order, so one that leads a new partition has applied all earlier changes. */
     void awaitMetadata() throws Exception {
-        List<Node> nodes = List.copyOf(Suite.get(admin.describeCluster().nodes()));
-        String barrier = name + "-barrier-" + COUNT.incrementAndGet();
-        Map<Integer, List<Integer>> replicas = new HashMap<>();
-        for (Node node : nodes) replicas.put(replicas.size(), List.of(node.id()));
-        Suite.get(admin.createTopics(List.of(new NewTopic(barrier, replicas))).all());
-        suite.awaitLeaders(barrier, nodes.size());
+        suite.awaitMetadata();
     }
 
     void createDeadLetterTopic() throws Exception {

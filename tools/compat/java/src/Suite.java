@@ -10,6 +10,7 @@ import java.util.concurrent.atomic.AtomicInteger;
 import org.apache.kafka.clients.admin.Admin;
 import org.apache.kafka.clients.admin.NewTopic;
 import org.apache.kafka.clients.admin.OffsetSpec;
+import org.apache.kafka.common.Node;
 import org.apache.kafka.common.TopicPartition;
 import org.apache.kafka.common.errors.RetriableException;
 
@@ -22,6 +23,8 @@ abstract class Suite implements AutoCloseable {
     static final int REPLICATION_FACTOR = Integer.parseInt(System.getenv().getOrDefault("REPLICATION_FACTOR", "1"));
     /** Begins the name of every topic and group, so that runs against one broker do not meet. */
     static final String PREFIX = "java-" + ProcessHandle.current().pid() + "-" + System.currentTimeMillis() % 100_000_000;
+
+    private static final AtomicInteger BARRIERS = new AtomicInteger();
 
     final Admin admin = Admin.create(Connection.with(Map.of()));
     private final AtomicInteger passed = new AtomicInteger();
@@ -90,6 +93,16 @@ abstract class Suite implements AutoCloseable {
                 return false;
             }
         });
+    }
+
+    /** Brokers apply metadata in order, so one that leads a new partition has applied all earlier changes. */
+    void awaitMetadata() throws Exception {
+        List<Node> nodes = List.copyOf(get(admin.describeCluster().nodes()));
+        String barrier = PREFIX + "-barrier-" + BARRIERS.incrementAndGet();
+        Map<Integer, List<Integer>> replicas = new HashMap<>();
+        for (Node node : nodes) replicas.put(replicas.size(), List.of(node.id()));
+        get(admin.createTopics(List.of(new NewTopic(barrier, replicas))).all());
+        awaitLeaders(barrier, nodes.size());
     }
 
     static void check(boolean holds, String what) {

@@ -10,7 +10,8 @@ import org.apache.kafka.common.utils.Utils;
 
 /** Lets a command see the previous one's changes, whichever broker it asks. Connects by the variables BOOTSTRAP and CLIENT_PROPERTIES. */
 final class MetadataBarrier {
-    private static final int TIMEOUT_MS = 3_000;
+    /** Longer than the brokers' session, after which a stalled one is fenced. */
+    private static final int TIMEOUT_MS = 10_000;
 
     private final Admin admin;
 
