@@ -257,6 +257,7 @@ impl ShardTask {
         runtime::spawn(net.clone().sweep());
         if id == CONTROLLER_SHARD {
             runtime::spawn(reload::reload_on_change(Rc::clone(&shard), self.listener_tls));
+            controller::membership::wait_until_unfenced(&*shard).await;
             discovery::wait_for_bootstrap_users(&shard).await;
         }
         if let Some(hook) = self.provision {

@@ -72,6 +72,14 @@ fn read(broker: &RunningBroker, topic: &str) -> Vec<u32> {
 }
 
 #[test]
+fn a_broker_is_unfenced_when_it_reports_ready() {
+    let cluster = RunningCluster::start_controllers(1, &SETTINGS);
+    let broker = cluster.join(2, &[]);
+    assert_eq!(ids_in_metadata(&broker), [2]);
+    brokerctl(&broker, "topic create t", "");
+}
+
+#[test]
 fn a_cluster_with_dedicated_controllers_survives_the_loss_of_a_leader_and_of_the_active_controller() {
     let mut cluster = RunningCluster::start_controllers(3, &SETTINGS);
     let mut brokers = join_brokers(&cluster, 4..=6);

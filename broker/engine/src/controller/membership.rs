@@ -39,6 +39,8 @@ const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a registration may fail before a warning. A healthy quorum can need several election timeouts, if
 /// its votes split.
 const REGISTRATION_WARNING_DELAY: Duration = Duration::from_secs(10);
+/// How long startup waits for the broker to be unfenced.
+const UNFENCE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The state of this broker's registration. Lives on shard 0.
 #[derive(Default)]
@@ -266,6 +268,20 @@ pub(super) async fn heartbeat_loop<H: ControllerHost>(shard: Rc<H>) {
         let membership = &shard.metadata().membership;
         let triggered = std::pin::pin!(membership.heartbeat_now.notified());
         select(triggered, shard.sleep(delay)).await;
+    }
+}
+
+/// Waits until this broker is listed in Metadata responses and can be assigned partitions. The wait is
+/// bounded, because the quorum may have failed since the registration.
+pub async fn wait_until_unfenced<H: ControllerHost>(shard: &H) {
+    let applied = &shard.metadata().applied;
+    let unfenced = async {
+        while shard.controller_config().is_broker && !shard.image().is_active(shard.broker_id()) {
+            applied.wait_for(applied.index() + 1).await;
+        }
+    };
+    if shard.timeout(UNFENCE_TIMEOUT, unfenced).await.is_none() {
+        broker_log::warn!("the active controller has not unfenced this broker yet");
     }
 }
 
