@@ -154,7 +154,9 @@ impl<T: Transport> Client<T> {
 
     /// Reports the error of the first address, which is the one that the user configured.
     async fn bootstrap(&self) -> Result<PooledConnection<T::Stream>, ClientError> {
-        if let Some(connection) = self.pool.take_any() {
+        // The next command asks the same broker, and so sees what this one has changed.
+        let configured = self.config.bootstrap.iter().find_map(|address| self.pool.take(address));
+        if let Some(connection) = configured.or_else(|| self.pool.take_any()) {
             return Ok(connection);
         }
         let known: BTreeSet<String> = {
