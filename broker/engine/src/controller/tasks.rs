@@ -9,7 +9,7 @@ use coord::CoordError;
 use coord::config::replication_config;
 use coord::metadata::decide::{
     AlterCredential, alter_credentials, balance_leaders, create_cluster, elect_missing_leaders, fence_broker,
-    grow_internal_topics, remove_expired_tokens,
+    grow_internal_topics, remove_expired_tokens, unblock_partitions,
 };
 use coord::metadata::{Decision, MetadataImage, TopicImage};
 use coord::security::UserLine;
@@ -58,8 +58,8 @@ pub(super) fn spawn_all<H: ControllerHost>(shard: &Rc<H>, term: u64) {
     }
 }
 
-/// Runs once per term: creates the cluster id and the bootstrap users if they are missing. On a standalone
-/// node, also elects leaders for partitions that have none.
+/// Runs once per term: creates the cluster id and the bootstrap users if they are missing, and clears stale
+/// eligible leader replicas. On a standalone node, also elects leaders for partitions that have none.
 async fn initialize<H: ControllerHost>(shard: &Rc<H>) -> Result<(), ControllerError> {
     let Some(controller) = shard.metadata().controller.get() else { return Ok(()) };
     let cluster_id = shard.controller_config().cluster_id;
@@ -68,6 +68,7 @@ async fn initialize<H: ControllerHost>(shard: &Rc<H>) -> Result<(), ControllerEr
     // In a cluster, `watch_sessions` elects the missing leaders instead.
     let is_standalone = shard.controller_config().is_standalone();
     let elected = is_standalone.then(|| controller.commit_with_view(|view| Ok(elect_missing_leaders(view))));
+    let unblocked = controller.commit_with_view(|view| Ok(unblock_partitions(view)));
     cluster_created.await?;
     let users = shard.controller_config().bootstrap_users.clone();
     let users_created = controller.commit(move |image, _| create_bootstrap_users(image, users));
@@ -75,6 +76,7 @@ async fn initialize<H: ControllerHost>(shard: &Rc<H>) -> Result<(), ControllerEr
         0 => {}
         users => broker_log::info!(users, "created the initial users from bootstrap_users_file"),
     }
+    unblocked.await?;
     OptionFuture::from(elected).await.transpose().map(drop)
 }
 

@@ -47,7 +47,7 @@ pub use replication::{
     BrokerHeartbeat, BrokerHeartbeatReply, ClusterView, alter_configs_and_partitions, alter_partitions,
     balance_leaders, broker_heartbeat, current_defaults, elect_missing_leaders, elect_partition_leader,
     fence_broker, move_leaders_off_full_disks, reassign_partition, reassignments, register_cluster_broker,
-    unfence_broker,
+    unblock_partitions, unfence_broker,
 };
 pub use restore::{EPOCH_JUMP, ID_JUMP, begin_restore, check_restorable, restore_metadata};
 pub use security::{

@@ -293,6 +293,22 @@ pub fn balance_leaders(view: ClusterView<'_>, full: &FullDisks, limit: usize) ->
     Decision { reply: records.len(), records }
 }
 
+/// Clears the eligible leader replicas that remain from a controller with a higher default of
+/// `min.insync.replicas`.
+pub fn unblock_partitions(view: ClusterView<'_>) -> Decision<()> {
+    let records = view.partition_changes(None, |state, context, _| {
+        is_blocked(state, context).then(|| state.reevaluated(context))
+    });
+    Decision { reply: (), records }
+}
+
+/// Whether eligible leader replicas keep the leader from committing although the ISR is large enough to clear
+/// them.
+fn is_blocked(state: &PartitionImage, context: &TransitionContext<'_>) -> bool {
+    !state.eligible_leader_replicas.is_empty()
+        && state.in_sync_replicas.len() >= context.effective_min_insync_replicas(state.replication_factor())
+}
+
 /// Like [`alter_configs`], but also raises the epoch of each partition whose effective `min.insync.replicas`
 /// changes with a topic config or the cluster-wide default. Leaders thus get the new value with the partition
 /// epoch to which it applies (KAFKA-16540), and eligible leader replicas are cleared before a leader may
@@ -340,11 +356,7 @@ pub fn alter_configs_and_partitions(
                 // A leader in format version 1 also counts the replicas that are being added.
                 let replicas = state.replicas.len();
                 let min_isr = context.effective_min_insync_replicas(replicas);
-                // Replicas that became eligible under a controller's higher default keep the leader from
-                // committing.
-                let is_blocked =
-                    !state.eligible_leader_replicas.is_empty() && state.in_sync_replicas.len() >= min_isr;
-                if old_min_isr.min(replicas) != min_isr || is_blocked {
+                if old_min_isr.min(replicas) != min_isr || is_blocked(state, context) {
                     let state = state.reevaluated(context);
                     changes.push(MetadataRecord::PartitionChange {
                         topic_id: topic.id,

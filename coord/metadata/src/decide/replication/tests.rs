@@ -327,6 +327,24 @@ fn a_repeated_registration_keeps_its_broker_epoch() {
 }
 
 #[test]
+fn a_new_controller_clears_eligible_replicas_only_if_the_isr_meets_its_minimum() {
+    let mut cluster = Cluster::new("3");
+    let unblock = |cluster: &mut Cluster| {
+        cluster.run(|view| Ok(unblock_partitions(view))).unwrap();
+        let state = cluster.state();
+        (state.eligible_leader_replicas.len(), state.partition_epoch)
+    };
+    cluster.fence(BROKERS[2]);
+    let epoch = cluster.state().partition_epoch;
+    assert_eq!(unblock(&mut cluster), (1, epoch));
+
+    let (topic_id, config) = (cluster.topic, "min.insync.replicas".to_owned());
+    cluster.image.replay(&MetadataRecord::TopicConfig { topic_id, config, value: None }).unwrap();
+    assert_eq!(unblock(&mut cluster), (0, epoch + 1));
+    assert_eq!(unblock(&mut cluster), (0, epoch + 1), "nothing is left to change");
+}
+
+#[test]
 fn changing_the_effective_min_isr_raises_the_partition_epoch() {
     let mut cluster = Cluster::new("2");
     let set = |cluster: &mut Cluster, value: &str| {
