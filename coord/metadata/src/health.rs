@@ -176,6 +176,7 @@ pub struct ReplicaCounts {
     pub is_growing: bool,
     /// The size of the ISR.
     pub in_sync: usize,
+    pub has_eligible_leader_replicas: bool,
     /// The topic's `min.insync.replicas`.
     pub min_insync_replicas: usize,
     /// The cluster's format version.
@@ -194,6 +195,7 @@ impl ReplicaCounts {
             adding: state.adding_replicas.len(),
             is_growing: false,
             in_sync: state.in_sync_replicas.len(),
+            has_eligible_leader_replicas: !state.eligible_leader_replicas.is_empty(),
             min_insync_replicas,
             format,
         }
@@ -203,7 +205,10 @@ impl ReplicaCounts {
     /// where the controller may run an older release that counts them when it tracks eligible leaders.
     pub fn effective_min_insync_replicas(self) -> usize {
         let uncounted = if self.format >= FormatVersion::V2 { self.adding } else { 0 };
-        self.min_insync_replicas.min(self.replicas.saturating_sub(uncounted))
+        let minimum = self.min_insync_replicas.min(self.replicas.saturating_sub(uncounted));
+        // The controller relies on eligible replicas having every committed record, and its default of
+        // `min.insync.replicas` may be higher than this broker's.
+        if self.has_eligible_leader_replicas { minimum.max(self.in_sync + 1) } else { minimum }
     }
 
     /// The partition's problems: each count is 0 or 1.
@@ -433,6 +438,7 @@ mod tests {
                 adding: 1,
                 is_growing,
                 in_sync: 1,
+                has_eligible_leader_replicas: false,
                 min_insync_replicas: 2,
                 format: FormatVersion::V2,
             };
@@ -445,6 +451,21 @@ mod tests {
                 PartitionProblems { under_replicated: missing, ..Default::default() }
             );
         }
+    }
+
+    #[test]
+    fn an_isr_is_too_small_to_commit_while_other_replicas_are_eligible() {
+        let mut partition =
+            PartitionImage::new(BrokerId(1), [1, 2, 3].map(BrokerId).into(), [BrokerId(1)].into());
+        let assess = |partition: &PartitionImage| {
+            [1, 2, 3].map(|configured| {
+                let counts = ReplicaCounts::from_partition(partition, configured, FormatVersion::V2);
+                (counts.effective_min_insync_replicas(), counts.problems().under_min_isr)
+            })
+        };
+        assert_eq!(assess(&partition), [(1, 0), (2, 1), (3, 1)]);
+        partition.eligible_leader_replicas = [BrokerId(2)].into();
+        assert_eq!(assess(&partition), [(2, 1), (2, 1), (3, 1)]);
     }
 
     #[test]

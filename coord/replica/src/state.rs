@@ -59,12 +59,6 @@ impl PartitionState {
                 is_active: is_active && !partition.damaged_replicas.contains(id),
             }
         };
-        // The controller relies on eligible replicas having every committed record, and its default of
-        // `min.insync.replicas` may be higher than this broker's.
-        let min_insync_replicas = match partition.eligible_leader_replicas.is_empty() {
-            true => min_insync_replicas,
-            false => min_insync_replicas.max(partition.in_sync_replicas.len() + 1),
-        };
         PartitionState {
             leader: partition.leader,
             leader_epoch: partition.leader_epoch,
@@ -94,23 +88,5 @@ impl PartitionState {
     /// Whether this state's epochs are newer than the given ones.
     pub(super) fn is_newer_than(&self, leader_epoch: LeaderEpoch, partition_epoch: i32) -> bool {
         (self.leader_epoch, self.partition_epoch) > (leader_epoch, partition_epoch)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn an_isr_is_too_small_to_commit_while_other_replicas_are_eligible() {
-        let mut partition =
-            PartitionImage::new(BrokerId(1), [1, 2, 3].map(BrokerId).into(), [BrokerId(1)].into());
-        let minimums = |partition: &PartitionImage| {
-            [1, 2, 3]
-                .map(|configured| PartitionState::new(partition, configured, |_| None).min_insync_replicas)
-        };
-        assert_eq!(minimums(&partition), [1, 2, 3]);
-        partition.eligible_leader_replicas = [BrokerId(2)].into();
-        assert_eq!(minimums(&partition), [2, 2, 3]);
     }
 }

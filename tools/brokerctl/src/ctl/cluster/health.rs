@@ -58,6 +58,8 @@ fn problems(
         adding: reassignment.map_or(0, |reassignment| reassignment.adding.len()),
         is_growing: is_growing(topic, reassignment.map_or(0, |reassignment| reassignment.removing.len())),
         in_sync: partition.in_sync_replicas.len(),
+        // Metadata responses do not list them.
+        has_eligible_leader_replicas: false,
         min_insync_replicas,
         format,
     };
