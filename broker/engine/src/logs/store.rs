@@ -90,14 +90,28 @@ pub async fn finish_opening<H: LogsHost>(shard: &Rc<H>) -> Result<(), Error> {
     finished.await.map_err(|error| Error::storage(position, "cannot finish the move of a replica", &error))
 }
 
-/// Ticks the store, and enforces retention and producer expiration, until the shard closes.
+/// Runs the store's periodic maintenance until the shard closes.
 pub async fn maintain<H: LogsHost>(shard: Rc<H>) {
+    futures::future::join(maintain_logs(Rc::clone(&shard)), account_memory(shard)).await;
+}
+
+/// Charges state memory to the cache and the budget. A separate loop, because retention can take long.
+async fn account_memory<H: LogsHost>(shard: Rc<H>) {
+    let mut reservation = shard.budget().reservation();
+    while !shard.is_closing() {
+        runtime::sleep(TICK).await;
+        shard.store().set_external_bytes(shard.memory_bytes_outside_store());
+        reservation.set(shard.store().excess_state_bytes());
+    }
+}
+
+/// Ticks the store, and enforces retention and producer expiration.
+async fn maintain_logs<H: LogsHost>(shard: Rc<H>) {
     let interval_ms = i64::try_from(shard.config().log_retention_check_interval_ms).unwrap_or(i64::MAX);
     let mut next_retention_ms = monotonic_ms() + interval_ms;
     let producer_check_interval_ms =
         i64::try_from(shard.config().producer_id_expiration_check_interval_ms).unwrap_or(i64::MAX);
     let (mut was_full, mut reported_batches) = (false, 0);
-    let mut reservation = shard.budget().reservation();
     while !shard.is_closing() {
         runtime::sleep(TICK).await;
         let (now_ms, validated_ms) = (monotonic_ms(), shard.info().clock.tick());
@@ -112,8 +126,6 @@ pub async fn maintain<H: LogsHost>(shard: Rc<H>) {
             .appended_batches
             .fetch_add(batches - std::mem::replace(&mut reported_batches, batches), Relaxed);
         shard.store().check_producers(producer_check_interval_ms);
-        shard.store().set_external_bytes(shard.memory_bytes_outside_store());
-        reservation.set(shard.store().excess_state_bytes());
         let is_full = matches!(shard.store().writable(), Err(StorageError::LowSpace { .. }));
         if std::mem::replace(&mut was_full, is_full) != is_full {
             shard.report_disk_full(is_full).await;
