@@ -142,7 +142,7 @@ fn may_create_token(call: &Call) -> Result<bool, FatalRequestError> {
     };
     let owner = tokens::principal(request.owner_principal_type.as_deref().unwrap_or_default(), name);
     Ok(owner.is_ok_and(|owner| {
-        owner == call.session.principal
+        call.session.principal.is(owner.as_str())
             || call.is_authorized(Operation::CreateTokens, ResourceType::User, owner.as_str())
     }))
 }
