@@ -37,6 +37,8 @@ pub struct Member {
     /// Whether `owned` has changed since the last heartbeat.
     owned_changed: bool,
     topic_ids: BTreeMap<String, Uuid>,
+    /// The coordinator sends an assignment only once, so it is kept until its topic ids are resolved.
+    unresolved_assignment: Option<Vec<(Uuid, Vec<i32>)>>,
     /// On the transport's clock.
     next_heartbeat: Duration,
 }
@@ -53,6 +55,7 @@ impl Member {
             owned: BTreeSet::new(),
             owned_changed: false,
             topic_ids: BTreeMap::new(),
+            unresolved_assignment: None,
             next_heartbeat: Duration::ZERO,
         }
     }
@@ -113,10 +116,13 @@ impl Member {
         self.epoch = epoch;
         self.owned_changed = false;
         self.next_heartbeat = client.transport().now() + interval;
-        match assignment {
-            None => Ok(Heartbeat::Unchanged),
-            Some(assignment) => Ok(Heartbeat::Assigned(self.resolve_topic_ids(client, assignment).await?)),
+        if is_joining || assignment.is_some() {
+            self.unresolved_assignment = assignment;
         }
+        let Some(assignment) = self.unresolved_assignment.clone() else { return Ok(Heartbeat::Unchanged) };
+        let partitions = self.resolve_topic_ids(client, assignment).await?;
+        self.unresolved_assignment = None;
+        Ok(Heartbeat::Assigned(partitions))
     }
 
     /// Leaves the group, so that the other members need not wait for the session timeout.
