@@ -401,6 +401,8 @@ fn pluralize(count: usize, noun: &str) -> String {
 
 #[cfg(test)]
 mod tests {
+    use coord_base::types::BrokerId;
+
     use super::*;
 
     /// `V` is a voter and `O` an observer; lowercase means unresponsive. Ids start at 1.
