@@ -50,25 +50,36 @@ fn with_suffix(path: &Path, suffix: &str) -> PathBuf {
     name.into()
 }
 
-/// Reads a part of a `*.lost` file block by block, with zeros in place of unreadable blocks. Fails if no
-/// block is readable, because that may be a temporary failure of the whole device.
+/// Reads a part of a `*.lost` file block by block, with zeros in place of bad blocks. A block is bad only if
+/// it fails again between two successful reads of another block. Without those reads the call fails, because
+/// the cause may be a temporary failure of the whole device.
 pub(crate) async fn read_around_bad_blocks<D: Disk>(
     file: &SegmentReader<D>,
     position: u64,
     len: usize,
 ) -> Result<Bytes, StorageError> {
-    let (mut bytes, mut errors) = (Vec::with_capacity(len), Vec::new());
-    for at in (0..len).step_by(BLOCK) {
-        let block_bytes = BLOCK.min(len - at);
-        match file.read_at(position + at as u64, block_bytes).await {
-            Err(error) if error.is_unreadable() && errors.len() + 1 < len.div_ceil(BLOCK) => {
-                bytes.resize(bytes.len() + block_bytes, 0);
-                errors.push(error);
+    let read = |index: usize| file.read_at(position + (index * BLOCK) as u64, BLOCK.min(len - index * BLOCK));
+    let mut blocks = Vec::new();
+    for index in 0..len.div_ceil(BLOCK) {
+        blocks.push(read(index).await);
+    }
+    let known_good = blocks.iter().position(Result::is_ok);
+    let (mut bytes, mut first_error) = (Vec::with_capacity(len), None);
+    for (index, mut block) in blocks.into_iter().enumerate() {
+        if let Some(good) = known_good.filter(|_| block.is_err()) {
+            read(good).await?;
+            block = read(index).await;
+            read(good).await?;
+        }
+        match block {
+            Err(error) if error.is_unreadable() && known_good.is_some() => {
+                bytes.resize(bytes.len() + BLOCK.min(len - index * BLOCK), 0);
+                first_error.get_or_insert(error);
             }
             block => bytes.extend_from_slice(&block?),
         }
     }
-    if let Some(error) = errors.first() {
+    if let Some(error) = first_error {
         tracing::warn!(target: LOGGER, %error, position, "copying the unreadable blocks of a *.lost file as zeros");
     }
     Ok(bytes.into())
