@@ -6,6 +6,7 @@ use crate::partition::error::ReadError;
 use crate::partition::log::{LogInner, PartitionLog};
 use crate::partition::segment::SegmentMeta;
 use crate::types::{LeaderEpoch, Offset};
+use bytes::Bytes;
 use protocol::records::{BatchError, BatchView, RecordIter, decompress};
 use std::ops::ControlFlow;
 
@@ -102,8 +103,8 @@ impl<D: Disk> PartitionLog<D> {
 
     async fn find_first_record(&self, min_timestamp: i64) -> Result<Option<TimestampedOffset>, ReadError> {
         let inner = &self.inner;
-        // Search the tail before any await, because a flush moves its batches beyond this copy of the segments.
-        let (segments, in_tail) = (inner.readable_segments()?, inner.find_in_tail(min_timestamp));
+        // Capture the tail before any await: a flush moves its batches beyond this copy of the segments.
+        let (segments, tail) = (inner.readable_segments()?, inner.tail_candidates(min_timestamp));
         for (segment, is_active) in segments {
             if inner.largest_timestamp(&segment, is_active).await? < min_timestamp {
                 continue;
@@ -139,7 +140,10 @@ impl<D: Disk> PartitionLog<D> {
                 }
             }
         }
-        Ok(in_tail)
+        let log_start = inner.state.borrow().log_start;
+        Ok(tail.iter().find_map(|bytes| {
+            find_in_batch(&BatchView::parse(bytes).ok()?, log_start, min_timestamp).ok()?
+        }))
     }
 }
 
@@ -208,14 +212,12 @@ impl<D: Disk> LogInner<D> {
         timestamps.fold(-1, i64::max)
     }
 
-    /// Searches the batches that are not in a segment yet.
-    fn find_in_tail(&self, min_timestamp: i64) -> Option<TimestampedOffset> {
+    /// The batches that are not in a segment yet and have a timestamp of at least `min_timestamp`.
+    fn tail_candidates(&self, min_timestamp: i64) -> Vec<Bytes> {
         let state = self.state.borrow();
         let cache = self.shared.cache.borrow();
         let candidates = state.tail.iter_from(state.written_end).filter(|b| b.max_timestamp >= min_timestamp);
-        candidates.filter_map(|b| cache.slice(b.commit, b.location, b.size)).find_map(|bytes| {
-            find_in_batch(&BatchView::parse(&bytes).ok()?, state.log_start, min_timestamp).ok()?
-        })
+        candidates.filter_map(|b| cache.slice(b.commit, b.location, b.size)).collect()
     }
 }
 
