@@ -302,7 +302,7 @@ impl<D: Disk> LogInner<D> {
             let bytes = match batches.next().await? {
                 ScanItem::Batches(bytes) => bytes,
                 ScanItem::Damage(position, reason) => {
-                    return Err(self.corruption_error(segment, position, reason).into());
+                    return Err(self.corruption_error(segment, position, &reason.to_string()).into());
                 }
                 ScanItem::End => return Ok(()),
             };

@@ -25,6 +25,7 @@ use crate::error::StorageError;
 use crate::partition::error::ReadError;
 use crate::partition::index::holds_offset;
 use crate::partition::log::{LogInner, PartitionLog};
+use crate::partition::repair::damage::Corruption;
 use crate::partition::segment::SegmentMeta;
 use crate::retained::SegmentReader;
 use crate::store::read::read_ahead::{
@@ -69,7 +70,7 @@ struct BatchSelection {
     /// Whether the next batch exceeds the read's size or offset limit.
     is_full: bool,
     /// The validation error of the batch at `end`, if any.
-    error: Option<&'static str>,
+    error: Option<Corruption>,
 }
 
 /// Verifies the batches of one read, in order.
@@ -204,7 +205,7 @@ impl<D: Disk> LogInner<D> {
                 shared.read_ahead.borrow_mut().record_read(read.key, buffer.start, position, read.now_ms);
             }
             if let Some(reason) = selection.error.filter(|_| outcome.slices.is_empty()) {
-                return Err(read.corruption_error(position, reason));
+                return Err(read.corruption_error(position, &reason.to_string()));
             }
             if selection.is_full || selection.error.is_some() || position >= segment.size {
                 break;

@@ -23,8 +23,25 @@ use std::{ops::Range, rc::Rc};
 
 const LOGGER: &str = "storage::partition::damage";
 
-/// The error of the last header check. It implies that the other header checks passed.
-pub(super) const WRONG_EPOCH: &str = "the batch has a wrong leader epoch";
+/// The reason that a part of a segment fails validation.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum Corruption {
+    #[error("the batch has wrong offsets")]
+    WrongOffsets,
+    #[error("the batch overlaps the next one")]
+    Overlap,
+    /// The error of the last header check. It implies that the other header checks passed.
+    #[error("the batch has a wrong leader epoch")]
+    WrongEpoch,
+    #[error("the batch fails its checksum")]
+    WrongChecksum,
+    #[error("not a record batch")]
+    NotABatch,
+    #[error("no readable record batch")]
+    Unreadable,
+    #[error("its last records are missing")]
+    MissingTail,
+}
 
 /// The part of a log's damage that does not belong to one segment.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -160,7 +177,7 @@ impl LogFields {
         previous_end: Option<Offset>,
         segment: &Range<Offset>,
         following: &[u8],
-    ) -> Result<(), &'static str> {
+    ) -> Result<(), Corruption> {
         self.check_header(batch, previous_end, segment, following)?;
         self.check_checksum(batch)
     }
@@ -172,7 +189,7 @@ impl LogFields {
         previous_end: Option<Offset>,
         segment: &Range<Offset>,
         following: &[u8],
-    ) -> Result<(), &'static str> {
+    ) -> Result<(), Corruption> {
         let base = Offset(batch.base_offset());
         let end =
             base.0.checked_add(batch.last_offset_delta().into()).map(|last| Offset(last.saturating_add(1)));
@@ -180,33 +197,33 @@ impl LogFields {
         let end =
             end.filter(|end| segment.start.max(previous_end) <= base && base < *end && *end <= segment.end);
         let Some(end) = end.filter(|_| self.allows_gap(previous_end..base)) else {
-            return Err("the batch has wrong offsets");
+            return Err(Corruption::WrongOffsets);
         };
         if base < self.gaps_below {
             // Where gaps are allowed, only the next batch can reveal a base offset that is too high.
             let next = following.first_chunk().map(|bytes| i64::from_be_bytes(*bytes));
             if next.is_some_and(|next| next >= previous_end.0 && next < end.0) {
-                return Err("the batch overlaps the next one");
+                return Err(Corruption::Overlap);
             }
             if self.leader_epochs.latest().is_some_and(|latest| batch.leader_epoch() > latest.0) {
-                return Err(WRONG_EPOCH);
+                return Err(Corruption::WrongEpoch);
             }
         } else if self
             .leader_epochs
             .epoch_for_offset(base)
             .is_some_and(|epoch| epoch != LeaderEpoch(batch.leader_epoch()))
         {
-            return Err(WRONG_EPOCH);
+            return Err(Corruption::WrongEpoch);
         }
         Ok(())
     }
 
     /// The part of `check_batch` that verifies the CRC.
-    pub(crate) fn check_checksum(&self, batch: &BatchView<'_>) -> Result<(), &'static str> {
+    pub(crate) fn check_checksum(&self, batch: &BatchView<'_>) -> Result<(), Corruption> {
         if self.config.planted.has(PlantedBug::ChecksumNotVerified) {
             return Ok(());
         }
-        batch.check_crc().map_err(|_| "the batch fails its checksum")
+        batch.check_crc().map_err(|_| Corruption::WrongChecksum)
     }
 }
 

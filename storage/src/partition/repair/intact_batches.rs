@@ -1,6 +1,6 @@
 //! Reads the intact batches of a segment that may be damaged, and finds the next one after any damage.
 
-use super::damage::WRONG_EPOCH;
+use super::damage::Corruption;
 use crate::disk::{BLOCK, Disk};
 use crate::error::StorageError;
 use crate::partition::log::LogInner;
@@ -23,7 +23,7 @@ pub(crate) enum ScanItem {
     /// Intact batches. Only the first of them can follow damage.
     Batches(Bytes),
     /// Corrupt bytes or absent records, with the file position and the cause.
-    Damage(u64, &'static str),
+    Damage(u64, Corruption),
     End,
 }
 
@@ -79,10 +79,10 @@ impl<'a, D: Disk> IntactBatches<'a, D> {
         batch: &BatchView<'_>,
         previous_end: Option<Offset>,
         following: &[u8],
-    ) -> Result<(), &'static str> {
+    ) -> Result<(), Corruption> {
         let state = self.log.state.borrow();
         match state.check_batch(batch, previous_end, &self.offsets, following) {
-            Err(WRONG_EPOCH) if !self.checks_epochs => state.check_checksum(batch),
+            Err(Corruption::WrongEpoch) if !self.checks_epochs => state.check_checksum(batch),
             checked => checked,
         }
     }
@@ -114,11 +114,11 @@ impl<'a, D: Disk> IntactBatches<'a, D> {
             return Ok(if is_complete {
                 ScanItem::End
             } else {
-                ScanItem::Damage(self.size, "its last records are missing")
+                ScanItem::Damage(self.size, Corruption::MissingTail)
             });
         }
         let chunk = self.read_batches(self.position, throttle).await?;
-        let (mut at, mut damage_reason) = (0, "no readable record batch");
+        let (mut at, mut damage_reason) = (0, Corruption::Unreadable);
         while let Ok(batch) = BatchView::parse(&chunk[at..]) {
             let previous_end = (!self.follows_damage).then_some(self.next_offset);
             if let Err(reason) = self.check(&batch, previous_end, &chunk[at + batch.size()..]) {

@@ -74,7 +74,7 @@ impl<D: Disk> PartitionLog<D> {
                             .fold(max_timestamp, i64::max);
                     }
                     ScanItem::Damage(position, reason) => {
-                        break Some(log.corruption_error(&segment, position, reason));
+                        break Some(log.corruption_error(&segment, position, &reason.to_string()));
                     }
                     _ => break None,
                 }

@@ -19,6 +19,7 @@ use crate::partition::producer_state::{ProducerBatch, ProducerStates};
 use crate::partition::read::scan::{ScanEnd, scan_batches};
 use crate::partition::recovery::segments::RecoveryError;
 use crate::partition::recovery::stash::StashContents;
+use crate::partition::repair::damage::Corruption;
 use crate::partition::segment::SegmentMeta;
 use crate::partition::transactions::{Transactions, UndoEntry};
 use crate::planted::PlantedBug;
@@ -466,7 +467,7 @@ impl<D: Disk> LogInner<D> {
         for segment in segments {
             let file = self.open_segment(segment).await?;
             let offsets = segment.base_offset..self.state.borrow().log_end;
-            let (mut previous_end, mut reason) = (offsets.start, "not a record batch");
+            let (mut previous_end, mut reason) = (offsets.start, Corruption::NotABatch);
             let scanned = scan_batches(&file, 0, segment.size, |_, batch| {
                 if let Err(failure) =
                     self.state.borrow().check_batch(batch, Some(previous_end), &offsets, &[])
@@ -484,7 +485,7 @@ impl<D: Disk> LogInner<D> {
             })
             .await?;
             if scanned.end != ScanEnd::Complete {
-                return Err(self.corruption_error(segment, scanned.position, reason).into());
+                return Err(self.corruption_error(segment, scanned.position, &reason.to_string()).into());
             }
         }
         Ok(())
