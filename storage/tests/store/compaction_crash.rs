@@ -2,8 +2,9 @@
 //! new segments, and with equivalent content.
 
 use crate::{harness::*, keyed::*};
+use std::rc::Rc;
 use storage::{
-    Offset,
+    LogConfig, Offset,
     disk::{SimDisk, sim::Survival},
 };
 
@@ -37,7 +38,17 @@ fn check_and_clean(
     now_ms: i64,
     context: &str,
 ) {
-    let mut run = open_compacted(disk, compacted());
+    check_and_clean_run(open_compacted(disk, compacted()), disk, model, offsets, now_ms, context);
+}
+
+fn check_and_clean_run(
+    mut run: Run,
+    disk: &SimDisk,
+    model: &KeyedModel,
+    offsets: storage::LogOffsets,
+    now_ms: i64,
+    context: &str,
+) {
     let log = only_log(&run);
     assert!(log.offline_reason().is_none(), "{context}: {:?}", log.offline_reason());
     assert_eq!(log.offsets(), offsets, "{context}");
@@ -61,6 +72,7 @@ fn check_and_clean(
         .collect();
     assert!(leftovers.is_empty(), "{context}: {leftovers:?}");
     let mut random = Random(1);
+    run.pool.run_until(run.store.wait_for_capacity());
     let outcome = model.clone().append(&log, &mut random, 12).unwrap();
     assert_eq!(outcome.base_offset, offsets.log_end_offset, "{context}");
 }
@@ -105,6 +117,49 @@ fn a_later_pass_that_removes_tombstones_may_be_interrupted_anywhere() {
     crash_at_every_operation(2, Survival::Everything);
 }
 
+/// Builds a log in retained files. Compaction is enabled last, because compacted logs are never retained.
+fn prepare_retained(disk: &SimDisk, model: &mut KeyedModel) -> Run {
+    let spec = spec(0, &Rc::new(LogConfig { cleanup_compact: false, ..compacted() }));
+    let mut run = Run::open(disk, retaining_config(), vec![spec.clone()]).unwrap();
+    let (log, mut random) = (only_log(&run), Random(77));
+    for _ in 0..45 {
+        run.pool.run_until(run.store.wait_for_capacity());
+        model.append(&log, &mut random, 12).unwrap();
+        run.settle();
+    }
+    run.pool.run_until(run.store.flush()).unwrap();
+    run.store.update_config(spec.topic_id, &Rc::new(compacted()));
+    run.settle();
+    run
+}
+
+#[test]
+fn a_pass_over_retained_files_may_be_interrupted_anywhere() {
+    for survival in [Survival::AnySubset, Survival::Nothing, Survival::Everything] {
+        for at in 1.. {
+            let context = format!("{survival:?}, operation {at}");
+            let (disk, mut model) = (SimDisk::new(3), KeyedModel::default());
+            let mut run = prepare_retained(&disk, &mut model);
+            let (offsets, before) = (only_log(&run).offsets(), run.store.stats());
+            assert!(before.retained_files > 0 && before.undrained_bytes > 0, "{before:?}");
+            disk.crash_at(disk.operations() + at);
+            let cleaned = run.clean(NOW);
+            // Drained files are deleted in the background.
+            run.settle();
+            let (is_complete, after) = (!disk.has_stopped(), run.store.stats());
+            drop(run);
+            let disk = disk.crash(survival, at);
+            let run = Run::open(&disk, retaining_config(), vec![spec(0, &Rc::new(compacted()))]).unwrap();
+            check_and_clean_run(run, &disk, &model, offsets, NOW, &context);
+            if is_complete {
+                assert!(matches!(cleaned, Ok(Some(_))), "{context}: {cleaned:?}");
+                assert!(after.retained_files < before.retained_files, "{context}: {after:?}");
+                break;
+            }
+        }
+    }
+}
+
 #[test]
 fn recovery_of_an_interrupted_swap_may_be_interrupted_too() {
     let now_ms = NOW;
@@ -122,7 +177,7 @@ fn recovery_of_an_interrupted_swap_may_be_interrupted_too() {
             drop(run);
             let disk = disk.crash(Survival::AnySubset, at);
             disk.crash_at(disk.operations() + second_crash);
-            let spec = spec(0, &std::rc::Rc::new(compacted()));
+            let spec = spec(0, &Rc::new(compacted()));
             drop(Run::open(&disk, small_store_config(0, 1), vec![spec]));
             let disk = disk.crash(Survival::AnySubset, at * second_crash);
             check_and_clean(&disk, &model, offsets, now_ms, &format!("operations {at} and {second_crash}"));
@@ -140,7 +195,7 @@ fn random_crashes_during_compaction_lose_nothing() {
         for restart in 0..5 {
             let context = format!("seed {seed}, restart{restart}");
             disk.crash_at(disk.operations() + 60 + random.below(500));
-            let spec = spec(0, &std::rc::Rc::new(compacted()));
+            let spec = spec(0, &Rc::new(compacted()));
             if let Ok(mut run) = Run::open(&disk, small_store_config(0, 1), vec![spec]) {
                 let log = only_log(&run);
                 assert!(log.offsets().log_end_offset >= acknowledged, "{context}");
@@ -222,8 +277,7 @@ fn the_loss_of_a_new_segment_during_an_interrupted_swap_is_detected_or_harmless(
             futures::executor::block_on(storage::disk::Disk::remove(&disk, path)).unwrap();
         }
         let mut run =
-            Run::open(&disk, small_store_config(0, 1), vec![spec(0, &std::rc::Rc::new(compacted()))])
-                .unwrap();
+            Run::open(&disk, small_store_config(0, 1), vec![spec(0, &Rc::new(compacted()))]).unwrap();
         let log = only_log(&run);
         assert_eq!(log.offsets().log_start_offset, Offset::ZERO, "operation {at}");
         match log.is_damaged() {

@@ -5,6 +5,7 @@ use std::rc::Rc;
 
 use protocol::records::BatchOptions;
 use storage::clock::{MonotonicMs, ValidatedWallClockMs};
+use storage::config::TieringConfig;
 use storage::data_dir::FormatVersion;
 use storage::disk::sim::{SimOp, Survival};
 use storage::disk::{BLOCK, Disk, SimDisk};
@@ -214,6 +215,50 @@ fn records_deleted_by_retention_are_never_drained() {
     let stats = topic.run.store.stats();
     assert_eq!((stats.log_bytes, data_files(&topic.disk)), (0, Vec::new()));
     assert!(stats.segment_written_bytes - before < stats.retained_bytes / 4, "{stats:?}");
+}
+
+#[test]
+fn an_upload_reads_retained_records_and_an_eviction_deletes_only_verified_ones() {
+    let (mut topic, now) = (Topic::new(config()).restart(config(), |_| {}), ValidatedWallClockMs(NOW));
+    let (files, undrained_bytes) = (data_files(&topic.disk), topic.run.store.stats().undrained_bytes);
+    assert!(undrained_bytes > topic.run.store.stats().log_bytes / 2);
+    let tiering = Some(TieringConfig {
+        local_retention_ms: -1,
+        local_retention_bytes: 0,
+        copy_lag_ms: 0,
+        copy_lag_bytes: 0,
+        is_copy_disabled: false,
+    });
+    let tiered = Rc::new(LogConfig { tiering, ..LogConfig::clone(&topic.specs[0].config) });
+    topic.run.store.update_config(topic.specs[0].topic_id, &tiered);
+    topic.run.pool.run_until(topic.run.store.enforce_retention(now)).unwrap();
+    assert_eq!(topic.run.store.stats().undrained_bytes, undrained_bytes, "nothing is uploaded yet");
+
+    // This offset is in the second segment, which must stay.
+    let verified_end = Offset(50);
+    for (spec, expected) in topic.specs.iter().zip(&topic.expected) {
+        let log = topic.run.log(spec);
+        let (mut next, end, mut uploaded) = (Offset(0), log.uploadable_end(NOW), Vec::new());
+        while next < end {
+            let read = topic.run.pool.run_until(log.read_for_replica(next, end, 70_000, true)).unwrap();
+            assert!(read.next_offset > next, "{log:?}");
+            read.slices.iter().for_each(|slice| uploaded.extend_from_slice(slice));
+            next = read.next_offset;
+        }
+        assert!(uploaded == *expected, "{log:?}");
+        topic.run.pool.run_until(topic.run.store.evict(&log, verified_end, now)).unwrap();
+    }
+    topic.run.settle();
+    assert!((1..files.len()).contains(&data_files(&topic.disk).len()));
+
+    topic = topic.crash();
+    for (spec, expected) in topic.specs.iter().zip(&topic.expected) {
+        let log = topic.run.log(spec);
+        let start = log.local_start_offset();
+        assert!((Offset(1)..verified_end).contains(&start), "{log:?}");
+        let evicted_bytes = expected.len() / 60 * start.0 as usize;
+        assert!(topic.run.read_all(&log, start, 70_000) == expected[evicted_bytes..], "{log:?}");
+    }
 }
 
 #[test]
