@@ -338,7 +338,7 @@ impl PastVerification {
 }
 
 #[cfg(test)]
-mod tests {
+pub(crate) mod tests {
     use super::*;
     use crate::limits::Limits;
     use crate::report::Report;
@@ -355,6 +355,28 @@ mod tests {
 
     fn metric<'c>(comparison: &'c Comparison, name: &str) -> &'c Metric {
         comparison.figures.iter().find(|metric| metric.name == name).expect(name)
+    }
+
+    /// Checks the comparison of two real runs of one workload, of which `slow` was limited to
+    /// `bytes_per_second`.
+    pub(crate) fn assert_comparison_shows_slow_link(baseline: &Report, slow: &Report, bytes_per_second: f64) {
+        let comparison = compare(baseline, slow);
+        let text = comparison.render();
+        assert!(comparison.differences.is_empty() && text.contains("B did not sustain"), "{text}");
+        let throughput = metric(&comparison, "throughput");
+        assert!(throughput.b > 0.0 && throughput.b <= bytes_per_second, "{text}");
+        let p99 = metric(&comparison, "latency p99");
+        let measured = [baseline, slow].map(|report| report.latency.as_ref().expect("latencies").p99_ns);
+        assert_eq!([p99.a as u64, p99.b as u64], measured);
+        // A busy machine can make the baseline slow too.
+        assert_eq!(text.contains("A did not sustain"), baseline.sustained == Some(false), "{text}");
+        if baseline.payload_bytes_per_second > 1.1 * bytes_per_second {
+            assert_eq!(
+                [metric(&comparison, "rate").verdict(), throughput.verdict()],
+                ["A better"; 2],
+                "{text}"
+            );
+        }
     }
 
     #[test]

@@ -12,6 +12,7 @@ use protocol::wire::Message;
 use super::frame::{Frame, RequestFields, VERSIONS};
 use super::run::ProducerSummary;
 use super::{ProduceArgs, acknowledged_and_not_read, measure};
+use crate::compare::tests::assert_comparison_shows_slow_link;
 use crate::consume::tests::consume_from;
 use crate::payload::{BatchFields, BatchGenerator, FillerKind, PayloadConfig, Stamp, finish, stamp};
 use crate::report::Report;
@@ -222,7 +223,8 @@ fn a_slow_link_shows_in_every_metric() {
     for options in ["--producers 1", "--transactional --transaction-records 100"] {
         let broker = FakeBroker::start();
         broker.throttle(SLOW_LINK_BYTES_PER_SECOND);
-        let report = produce(&broker, &format!("--rate 1k --partitions 2 --drain 60s {options}"));
+        let workload = format!("--rate 1k --partitions 2 --drain 60s {options}");
+        let report = produce(&broker, &workload);
         let limit = f64::from(SLOW_LINK_BYTES_PER_SECOND);
         let [second] = report.points[..] else { panic!("{options}: {:?}", report.points) };
         assert!(second.payload_bytes as f64 <= limit && report.wire_bytes_per_second <= limit, "{report:?}");
@@ -231,6 +233,7 @@ fn a_slow_link_shows_in_every_metric() {
         assert_eq!((report.records, report.sustained), (1000, Some(false)), "{options}");
         assert!(report.remarks.iter().any(|remark| remark.starts_with("NOT SUSTAINED")), "{options}");
         report.verdict().expect("every record was written");
+        assert_comparison_shows_slow_link(&produce(&FakeBroker::start(), &workload), &report, limit);
     }
 }
 

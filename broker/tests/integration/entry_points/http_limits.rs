@@ -21,6 +21,8 @@ use crate::harness::{DEADLINE, RunningBroker, metric_sum, wait_until};
 
 const MEMORY_BYTES: u64 = 300 << 20;
 const BODY_BYTES_MAX: usize = 8 << 20;
+const SCHEMA_BYTES_MAX: usize = 1 << 20;
+const RECORDS_MAX: usize = 10_000;
 const ADMIN: &str = "
     ~ GET /metrics
     ~ GET /metrics/clients
@@ -117,7 +119,7 @@ fn fill(broker: &RunningBroker, registry: &Service, console: &Service) {
     assert_eq!(send(broker, &new_push(broker, &payload)), ErrorCode::NONE);
 }
 
-/// Sends one route the largest valid input, input past each limit, and slow clients (100 at full
+/// Sends one route a generic body of the largest size, input past each limit, and slow clients (100 at full
 /// `TEST_SCALE`). Returns the violations.
 fn load(service: &Service, method: &str, path: &str, [largest, too_dense]: &[String; 2]) -> Vec<String> {
     let mut violations = Vec::new();
@@ -206,6 +208,74 @@ fn every_route_stays_within_memory_while_probes_succeed() {
     assert!(violations.is_empty(), "{}", violations.join("\n"));
     let peak = broker.peak_resident_bytes();
     assert!(peak <= MEMORY_BYTES / 10 * 11, "{} MiB", peak >> 20);
+}
+
+/// Replaces the `*` in `template` with as many `filler` characters as make it `bytes` long.
+fn padded(template: &str, filler: &str, bytes: usize) -> String {
+    template.replace('*', &filler.repeat(bytes + 1 - template.len()))
+}
+
+/// Posts a body of the largest size, which must succeed within `memory`. Returns the response.
+fn post_largest(broker: &RunningBroker, service: &Service, path: &str, body: &str) -> serde_json::Value {
+    assert_eq!(body.len(), BODY_BYTES_MAX);
+    wait_until(|| pool_metric(broker, "broker_http_pool_usage_ratio", "memory") == 0.0);
+    let (mut status, mut response) = (0, serde_json::Value::Null);
+    // The console does not retry while the broker prepares the segment for a batch larger than the journal.
+    wait_until(|| {
+        (status, response) = service.send(&format!("POST {path} {body}"));
+        status != 503
+    });
+    assert!((200..300).contains(&status), "{path}: {status} {:.300}", response.to_string());
+    let peak = broker.peak_resident_bytes();
+    assert!(peak <= MEMORY_BYTES / 10 * 11, "{path}: {} MiB", peak >> 20);
+    response
+}
+
+#[test]
+fn the_largest_produce_requests_succeed_within_memory() {
+    let (broker, [registry, proxy, console]) = start();
+    let post = |service: &Service, path: &str, template: &str| {
+        post_largest(&broker, service, path, &padded(template, "x", BODY_BYTES_MAX))
+    };
+    let v1 = "/v1/topics/secret/records";
+    assert_eq!(post(&proxy, v1, "*")["offset"], 0);
+    assert_eq!(post(&console, v1, r#"{"value":"*"}"#)["offset"], 1);
+    let cluster = registry.ok("GET /v1/metadata/id")["id"].clone();
+    let v3 = format!("/v3/clusters/{}/topics/secret/records", cluster.as_str().unwrap());
+    assert_eq!(post(&proxy, &v3, r#"{"value":{"type":"STRING","data":"*"}}"#)["offset"], 2);
+    let v2 = proxy.with("Content-Type: application/vnd.kafka.json.v2+json");
+    let response = post(&v2, "/topics/secret/partitions/0", r#"{"records":[{"value":"*"}]}"#);
+    assert_eq!(response["offsets"][0]["offset"], 3);
+
+    // The last offset shows that every record was stored.
+    let last = RECORDS_MAX - 1;
+    let all_but_last = |template: &str| padded(template, "x", BODY_BYTES_MAX / RECORDS_MAX).repeat(last);
+    let records = format!(r#"{{"records":[{}{{"value":"*"}}]}}"#, all_but_last(r#"{"value":"*"},"#));
+    assert_eq!(post(&v2, "/topics/secret", &records)["offsets"][last]["offset"], 3 + RECORDS_MAX);
+    let ndjson = proxy.with("Content-Type: application/x-ndjson");
+    let lines = all_but_last("*\n") + "*";
+    assert_eq!(post(&ndjson, v1, &lines)["records"][last]["offset"], 3 + 2 * RECORDS_MAX);
+}
+
+#[test]
+fn the_largest_schemas_are_registered_and_checked_within_memory() {
+    let (broker, [registry, ..]) = start();
+    // One long string keeps an unoptimized worker far below its CPU time limit, which many fields would not.
+    for (kind, template) in [
+        ("AVRO", r#"{"type":"record","name":"R","doc":"*","fields":[{"name":"f","type":"TYPE"}]}"#),
+        ("JSON", r#"{"type":"TYPE","description":"*"}"#),
+    ] {
+        let post = |path: &str, value_type: &str, filler: &str| {
+            let schema = padded(&template.replace("TYPE", value_type), filler, SCHEMA_BYTES_MAX);
+            let body = format!("{}*", json!({ "schemaType": kind, "schema": schema }));
+            post_largest(&broker, &registry, path, &padded(&body, " ", BODY_BYTES_MAX))
+        };
+        let versions = format!("/subjects/{kind}/versions");
+        post(&versions, "string", "x");
+        assert_eq!(post(&format!("/subjects/{kind}"), "string", "x")["version"], 1);
+        assert_eq!(post(&format!("/compatibility{versions}"), "string", "y")["is_compatible"], true);
+        assert_eq!(post(&format!("/compatibility{versions}/1"), "boolean", "y")["is_compatible"], false);
+    }
 }
 
 #[test]
