@@ -9,7 +9,7 @@ use broker_engine::replication::Host;
 use coord::coordinator::{Now, OutputOf};
 use coord::remote::{Catalog, CatalogRecord};
 use protocol::ErrorCode;
-use storage::config::Tiering;
+use storage::config::TieringConfig;
 use storage::partition::cleanup::cleaner::CleanerConfig;
 use storage::{LogConfig, PartitionLog, ReadError};
 
@@ -51,7 +51,7 @@ pub(super) fn remote_settings(seed: u64) -> RemoteSettings {
 }
 
 pub(super) fn tiered_config(config: LogConfig) -> LogConfig {
-    let tiering = Tiering {
+    let tiering = TieringConfig {
         local_retention_ms: -1,
         local_retention_bytes: 0,
         copy_lag_ms: 0,
