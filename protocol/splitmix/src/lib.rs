@@ -1,7 +1,8 @@
 //! SplitMix64, a small pseudorandom generator for reproducible sequences. It is not cryptographically secure.
 //! It is a separate crate so that the fault injectors need not depend on `protocol`, which re-exports it.
 //!
-//! The output must not change: shard placement, the quorum's checksums and the simulator's seeds depend on it.
+//! The output must not change: shard placement, the quorum's checksums and the simulator's seeds depend on
+//! it.
 
 /// The increment of the state: 2^64 divided by the golden ratio.
 pub const GAMMA: u64 = 0x9e37_79b9_7f4a_7c15;

@@ -1,4 +1,5 @@
-//! Progress and status lines on standard error. Write errors are ignored, because they do not affect the work.
+//! Progress and status lines on standard error. Write errors are ignored, because they do not affect the
+//! work.
 
 use std::io::Write;
 

@@ -54,9 +54,9 @@ impl LeaderEpochCache {
         true
     }
 
-    /// Takes three consecutive batches that were already assigned. If the first began the latest epoch and both
-    /// others have a lower one, its epoch is corrupt, and theirs replace it. A single lower epoch proves nothing,
-    /// because it may be the corrupt one.
+    /// Takes three consecutive batches that were already assigned. If the first began the latest epoch and
+    /// both others have a lower one, its epoch is corrupt, and theirs replace it. A single lower epoch proves
+    /// nothing, because it may be the corrupt one.
     pub(crate) fn remove_outlier(&mut self, [first, second, third]: [EpochEntry; 3]) {
         if self.entries.last() == Some(&first) && second.epoch.max(third.epoch) < first.epoch {
             self.entries.pop();

@@ -93,8 +93,8 @@ impl SegmentFile {
         Ok(self.file.metadata()?.len().max(self.spans.last().map_or(0, |(span, _)| span.range().end)))
     }
 
-    /// Verifies the checksum of a very large batch in pieces, so that a corrupt length field does not cause an
-    /// allocation of that `size`. Smaller batches always pass. Preserves the read position.
+    /// Verifies the checksum of a very large batch in pieces, so that a corrupt length field does not cause
+    /// an allocation of that `size`. Smaller batches always pass. Preserves the read position.
     ///
     /// # Errors
     /// The file cannot be read.

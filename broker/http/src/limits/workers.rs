@@ -1,9 +1,9 @@
 //! The memory reserved for the worker processes.
 //!
-//! The size of a schema does not predict its cost: 1 KB of regular expressions can take 100 MiB. So the kernel
-//! enforces a heap limit on each worker, and the record cache shrinks by that limit while the worker lives.
-//! The reservation is separate from [`super::MEMORY`], so a request that holds memory never waits for more to
-//! run its job.
+//! The size of a schema does not predict its cost: 1 KB of regular expressions can take 100 MiB. So the
+//! kernel enforces a heap limit on each worker, and the record cache shrinks by that limit while the worker
+//! lives. The reservation is separate from [`super::MEMORY`], so a request that holds memory never waits for
+//! more to run its job.
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 

@@ -166,8 +166,8 @@ impl Call<'_> {
         self.closest(&candidates, snapshot, parts_min).await
     }
 
-    /// The first of the versions that share the most parts of their [identity](schemas::ParsedSchema::identity)
-    /// with the request, and at least `parts_min`.
+    /// The first of the versions that share the most parts of their
+    /// [identity](schemas::ParsedSchema::identity) with the request, and at least `parts_min`.
     async fn closest(
         &self,
         versions: &[&Arc<Version>],

@@ -1,4 +1,5 @@
-//! The registry's memory limit, and its division among topics, which are the unit of authorization, and users.
+//! The registry's memory limit, and its division among topics, which are the unit of authorization, and
+//! users.
 
 use std::collections::BTreeMap;
 

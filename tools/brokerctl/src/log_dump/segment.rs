@@ -29,8 +29,8 @@ pub(super) fn dump(path: &Path, output: &mut Output<'_, impl Write>) -> Result<b
     let mut reader = SegmentReader::open(path).map_err(read_error)?;
     let (mut batches, mut records, mut is_valid) = (0, 0, true);
     let mut next_offset = base_offset_of(path).unwrap_or(0);
-    // A lower bound for the remaining batches. The checksum does not cover a base offset, so a gap counts only
-    // once the next batch confirms it.
+    // A lower bound for the remaining batches. The checksum does not cover a base offset, so a gap counts
+    // only once the next batch confirms it.
     let mut min_offset = next_offset;
     let is_recycled = end_offset.is_none() && path.with_file_name("recycled").exists();
     // The search for a valid batch never trusts the length of a corrupt one, which may span other batches.
