@@ -63,13 +63,15 @@ pub(crate) async fn read_around_bad_blocks<D: Disk>(
     for index in 0..len.div_ceil(BLOCK) {
         blocks.push(read(index).await);
     }
-    let known_good = blocks.iter().position(Result::is_ok);
+    let readable = blocks.iter().position(Result::is_ok).map(|index| position + (index * BLOCK) as u64);
+    // A file's last part may be a single block.
+    let known_good = readable.or_else(|| position.checked_sub(BLOCK as u64).filter(|_| len <= BLOCK));
     let (mut bytes, mut first_error) = (Vec::with_capacity(len), None);
     for (index, mut block) in blocks.into_iter().enumerate() {
         if let Some(good) = known_good.filter(|_| block.is_err()) {
-            read(good).await?;
+            file.read_at(good, 1).await?;
             block = read(index).await;
-            read(good).await?;
+            file.read_at(good, 1).await?;
         }
         match block {
             Err(error) if error.is_unreadable() && known_good.is_some() => {
