@@ -13,7 +13,7 @@ use crate::metadata::deletions::DELETIONS_MAX;
 use crate::metadata::{
     MetadataImage, MetadataRecord, PartitionImage, ReplayError, TopicImage, decode_entry, encode_entry,
 };
-use crate::quorum::journal::{EntryKind, JournalSnapshot, Vote};
+use crate::quorum::journal::{EntryKind, HardState, JournalSnapshot};
 use crate::quorum::{JournalRecord, LogPosition, Members, RecoveredState};
 use crate::types::{BrokerId, LeaderEpoch};
 
@@ -125,7 +125,7 @@ impl Survivor {
                 members,
                 data: encode_entry(&records).into(),
             }),
-            JournalRecord::Vote(Vote {
+            JournalRecord::HardState(HardState {
                 term: position.term,
                 voted_for: BrokerId::NONE,
                 commit: position.index,

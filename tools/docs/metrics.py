@@ -31,7 +31,7 @@ class Metric:
 
 # Metrics that cannot be scraped: the first appears only after a bug, and the second has no HELP line.
 UNSCRAPED = {
-    "broker_znode_trees_missing": Metric("gauge", "1 if this broker should host the znode tree but does not.", {"shard"}),
+    "broker_znode_trees_missing": Metric("gauge", "1 if the shard should host the znode tree but does not.", {"shard"}),
     "broker_client_instance_info": Metric("gauge", "Always 1, for each client instance that pushes metrics.",
                                           {"client_id", "client_instance_id", "software", "address", "principal"}),
 }

@@ -1,4 +1,4 @@
-//! Serves the record path's calls to the control plane.
+//! Serves the data plane's calls to the control plane.
 
 use std::rc::Rc;
 

@@ -2,10 +2,10 @@
 //! those listed before it:
 //!
 //! - `access`: authentication and reloading of credentials;
-//! - `api`: request routing, and the handlers outside the record path;
+//! - `api`: request routing, and the handlers outside the data plane;
 //! - `zookeeper`: ZooKeeper client connections;
 //! - `metrics`: collects the metrics of all parts of a shard;
-//! - `control`: implements `ControlPlane`, through which the record path calls this crate;
+//! - `control`: implements `ControlPlane`, through which the data plane calls this crate;
 //! - `task`: the order of a shard's startup and shutdown.
 //!
 //! Functions that other crates await return boxed futures, because an `async fn` is compiled into the crate

@@ -1,4 +1,4 @@
-//! The record path of a shard. Release builds optimize this crate for speed, and `broker_server` above it for
+//! The data plane of a shard. Release builds optimize this crate for speed, and `broker_server` above it for
 //! size. A module uses only those listed before it:
 //!
 //! - `security`: sessions, the authorizer, certificates and keys;
@@ -10,7 +10,7 @@
 //!   transactions.
 //!
 //! An `async fn` is compiled into the crate that awaits it, with all of the engine that it calls. So the
-//! record path is exported as boxed futures, and it reaches the control plane only through
+//! data plane is exported as boxed futures, and it reaches the control plane only through
 //! [`shard::ControlPlane`].
 
 pub mod api;

@@ -4,7 +4,7 @@
 //!
 //! ```text
 //! record   := version u8 (= 1) | kind u8 | body
-//! kind 0 Vote      := term i64 | vote i32 (-1 = none) | commit i64
+//! kind 0 HardState := term i64 | vote i32 (-1 = none) | commit i64
 //! kind 1 Entry     := term i64 | index i64 | entry kind u8 (0 = data, 1 = membership change) | list of bytes
 //! kind 2 Snapshot  := term i64 | index i64 | members | list of bytes
 //! ```
@@ -38,7 +38,7 @@ pub struct LogEntry {
 
 /// Raft's hard state, which a voter must never lose.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Vote {
+pub struct HardState {
     /// The latest term that the node has seen.
     pub term: u64,
     /// The candidate that it voted for in that term, or [`BrokerId::NONE`].
@@ -47,9 +47,9 @@ pub struct Vote {
     pub commit: u64,
 }
 
-impl Default for Vote {
+impl Default for HardState {
     fn default() -> Self {
-        Vote { term: 0, voted_for: BrokerId::NONE, commit: 0 }
+        HardState { term: 0, voted_for: BrokerId::NONE, commit: 0 }
     }
 }
 
@@ -67,7 +67,7 @@ pub struct JournalSnapshot {
 /// One record of the journal.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum JournalRecord {
-    Vote(Vote),
+    HardState(HardState),
     Entry(LogEntry),
     Snapshot(JournalSnapshot),
 }
@@ -77,7 +77,7 @@ impl JournalRecord {
         let mut w = Writer::default();
         w.u8(VERSION);
         match self {
-            JournalRecord::Vote(vote) => {
+            JournalRecord::HardState(vote) => {
                 w.u8(0);
                 w.i64(vote.term as i64);
                 w.i32(vote.voted_for.0);
@@ -102,7 +102,7 @@ impl JournalRecord {
             other => return Err(RecordError::UnknownEntryVersion(other)),
         }
         let record = match r.u8("journal record kind")? {
-            0 => JournalRecord::Vote(Vote {
+            0 => JournalRecord::HardState(HardState {
                 term: decode_unsigned(&mut r, "term")?,
                 voted_for: BrokerId(r.i32("vote")?),
                 commit: decode_unsigned(&mut r, "commit")?,
@@ -200,7 +200,7 @@ pub fn bootstrap(voters: &[BrokerId], data: Bytes) -> Vec<JournalRecord> {
 /// The state recovered from a journal.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct RecoveredState {
-    pub vote: Vote,
+    pub vote: HardState,
     /// The state before the entries; `None` on a joining controller that has not received a snapshot yet.
     pub snapshot: Option<JournalSnapshot>,
     /// The entries after the snapshot, without gaps.
@@ -223,7 +223,7 @@ pub fn recover(records: impl IntoIterator<Item = JournalRecord>) -> Result<Recov
     let mut recovered = RecoveredState::default();
     for record in records {
         match record {
-            JournalRecord::Vote(vote) => recovered.vote = vote,
+            JournalRecord::HardState(vote) => recovered.vote = vote,
             JournalRecord::Snapshot(snapshot) => {
                 recovered.entries.clear();
                 recovered.snapshot = Some(snapshot);
@@ -264,9 +264,13 @@ mod tests {
 
     #[test]
     fn records_round_trip_and_every_truncation_is_an_error() {
-        let vote = Vote { term: 3, voted_for: BrokerId(2), commit: 7 };
+        let vote = HardState { term: 3, voted_for: BrokerId(2), commit: 7 };
         let mut records = bootstrap(&[BrokerId(1), BrokerId(2)], Bytes::from_static(b"image"));
-        records.extend([JournalRecord::Vote(vote), JournalRecord::Vote(Vote::default()), entry(3, 4)]);
+        records.extend([
+            JournalRecord::HardState(vote),
+            JournalRecord::HardState(HardState::default()),
+            entry(3, 4),
+        ]);
         for record in records {
             let bytes = record.encode();
             assert_eq!(JournalRecord::decode(&bytes), Ok(record));

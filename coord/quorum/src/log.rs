@@ -10,7 +10,7 @@ use coord_base::types::BrokerId;
 use raft::eraftpb::{ConfState, Entry, EntryType, HardState, Snapshot};
 use raft::{GetEntriesContext, RaftState, Storage, StorageError};
 
-use super::journal::{EntryKind, JournalRecord, JournalSnapshot, LogEntry, RecoveredState, Vote};
+use super::journal::{self, EntryKind, JournalRecord, JournalSnapshot, LogEntry, RecoveredState};
 use super::membership::Members;
 use super::output::LogPosition;
 
@@ -37,8 +37,8 @@ pub(super) fn members(conf_state: &ConfState) -> Members {
     Members { voters: ids(conf_state.get_voters()), learners: ids(conf_state.get_learners()) }
 }
 
-pub(super) fn from_hard_state(state: &HardState) -> Vote {
-    Vote { term: state.term, voted_for: broker_id(state.vote), commit: state.commit }
+pub(super) fn from_hard_state(state: &HardState) -> journal::HardState {
+    journal::HardState { term: state.term, voted_for: broker_id(state.vote), commit: state.commit }
 }
 
 pub(super) fn to_raft_entry(entry: &LogEntry) -> Entry {
@@ -153,7 +153,7 @@ impl Log {
         let entries = self.entries.iter().map(|entry| JournalRecord::Entry(from_raft_entry(entry)));
         std::iter::once(JournalRecord::Snapshot(self.snapshot.clone()))
             .chain(entries)
-            .chain([JournalRecord::Vote(from_hard_state(&self.state))])
+            .chain([JournalRecord::HardState(from_hard_state(&self.state))])
             .collect()
     }
 

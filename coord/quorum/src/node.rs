@@ -517,7 +517,7 @@ impl QuorumNode {
         }
         if std::mem::take(&mut self.must_persist_commit) || ready.must_sync() {
             let state = self.hard_state();
-            records.push(JournalRecord::Vote(from_hard_state(&state)));
+            records.push(JournalRecord::HardState(from_hard_state(&state)));
         }
         if !records.is_empty() {
             self.last_issued_persist += 1;

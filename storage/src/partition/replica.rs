@@ -148,8 +148,8 @@ impl<D: Disk> PartitionLog<D> {
 
     /// The number of truncations and repairs. A change means that records read earlier may have been
     /// replaced.
-    pub fn truncations(&self) -> u64 {
-        self.inner.state.borrow().truncations
+    pub fn truncations_and_repairs(&self) -> u64 {
+        self.inner.state.borrow().truncations_and_repairs
     }
 
     /// The leader epoch of the record at `offset`, if known.

@@ -122,8 +122,7 @@ pub(crate) struct LogFields {
     pub is_swapping: bool,
     /// The number of swaps, truncations and recycled files. Readers use it to detect concurrent changes.
     pub swap_count: u64,
-    /// The number of truncations and repairs.
-    pub truncations: u64,
+    pub truncations_and_repairs: u64,
     /// The number of segments that retention has deleted.
     pub deleted_segments: u64,
     /// The number of deleted segments whose files were recycled.

@@ -200,13 +200,14 @@ impl<D: Disk> LogMove<D> {
         if !self.log.is_movable() {
             return Err(MoveError::NotMovable);
         }
-        let (segments, truncations, has_directory) = {
+        let (segments, truncations_and_repairs, has_directory) = {
             let state = log.state.borrow();
-            (state.segments.clone(), state.truncations, state.has_directory)
+            (state.segments.clone(), state.truncations_and_repairs, state.has_directory)
         };
         let mut files = BTreeMap::new();
         for segment in &segments {
-            let (generation, modified_ms) = ((truncations, segment.revision), segment.modified_ms);
+            let (generation, modified_ms) =
+                ((truncations_and_repairs, segment.revision), segment.modified_ms);
             let state = FileState { generation, bytes: segment.size, modified_ms, is_segment: true };
             files.insert(file_name(segment.base_offset, "log"), state);
         }
@@ -219,7 +220,8 @@ impl<D: Disk> LogMove<D> {
                 });
             let revision = index.map(|index| segments[index].revision);
             if revision.is_some() || file.name.ends_with(DAMAGED_SUFFIX) || file.name.ends_with(LOST_SUFFIX) {
-                let (generation, modified_ms) = ((truncations, revision.unwrap_or(0)), file.modified_ms);
+                let (generation, modified_ms) =
+                    ((truncations_and_repairs, revision.unwrap_or(0)), file.modified_ms);
                 files.insert(
                     file.name,
                     FileState { generation, bytes: file.bytes, modified_ms, is_segment: false },

@@ -230,7 +230,7 @@ fn failed(error: StorageError) -> ControllerError {
 mod tests {
     use coord::metadata::MetadataRecord;
     use coord::quorum::LogPosition;
-    use coord::quorum::journal::{EntryKind, LogEntry, Vote};
+    use coord::quorum::journal::{EntryKind, HardState, LogEntry};
     use uuid::Uuid;
 
     use super::*;
@@ -243,7 +243,8 @@ mod tests {
         assert_eq!(replay_legacy_format(&legacy).unwrap().cluster_id(), Uuid::from_u128(1));
         let position = LogPosition { term: 3, index: 9 };
         let entry = |data| JournalRecord::Entry(LogEntry { position, kind: EntryKind::Data, data });
-        let vote = |term, commit| JournalRecord::Vote(Vote { term, voted_for: BrokerId(1), commit });
+        let vote =
+            |term, commit| JournalRecord::HardState(HardState { term, voted_for: BrokerId(1), commit });
         let mut records = bootstrap(&[BrokerId(1)], legacy[0].clone());
         records.extend([entry(legacy[0].clone()), vote(0, 0), vote(1, 7), vote(u64::from(u32::MAX), 1)]);
         for record in records {

@@ -155,9 +155,10 @@ pub(super) async fn repair_chunk<H: RemoteHost>(
     }
     let common_end =
         release::common_end(&**host, &log.id(), manifest.leader_epoch).ok_or(TieringError::Outdated)?;
-    let truncations = log.truncations();
-    let check_not_truncated =
-        || (log.truncations() == truncations).then_some(()).ok_or(TieringError::Outdated);
+    let truncations_and_repairs = log.truncations_and_repairs();
+    let check_not_truncated = || {
+        (log.truncations_and_repairs() == truncations_and_repairs).then_some(()).ok_or(TieringError::Outdated)
+    };
     if chunk.end > common_end || !upload::reupload(host, log, chunk, check_not_truncated).await? {
         return Err(TieringError::LastCopy(cause));
     }

@@ -69,7 +69,7 @@ impl<H: Host> RemoteState<H> {
 
 /// Polls the bucket for restore points. Does not rely on the controller, which may be unable to write or to
 /// respond.
-pub(super) async fn watch_points<H: RemoteHost>(host: Rc<H>) {
+pub(super) async fn watch_restore_points<H: RemoteHost>(host: Rc<H>) {
     let (remote, settings) = (host.remote(), &host.remote().settings);
     while !host.is_closing() {
         let mut ticks = OVERDUE_LISTING_TICKS;

@@ -44,7 +44,7 @@ pub fn start<H: RemoteHost>(host: &Rc<H>, bucket: Option<Rc<dyn Bucket>>) {
             host.spawn(Box::pin(backup::scheduler::run(Rc::clone(host))));
             host.spawn(Box::pin(backup::lease::run(Rc::clone(host))));
             host.spawn(Box::pin(backup::verify::scrub_packs(Rc::clone(host))));
-            host.spawn(Box::pin(health::watch_points(Rc::clone(host))));
+            host.spawn(Box::pin(health::watch_restore_points(Rc::clone(host))));
         }
     }
     host.spawn(Box::pin(reassigned::run(Rc::clone(host))));

@@ -227,12 +227,12 @@ async fn read(
     if offsets.start >= log.offsets().log_end_offset {
         return ReadReplicaResponse { is_intact_leader: is_intact_leader(), ..out_of_range(offsets.end) };
     }
-    let truncations = log.truncations();
+    let truncations_and_repairs = log.truncations_and_repairs();
     // Read past `offsets`, because only a later batch proves that a gap extends to `offsets.end`.
     let upper = log.offsets().durable_end_offset;
     let read = match log.read_for_replica(offsets.start, upper, READ_BYTES, true).await {
         // After a truncation, the reported epoch might not match the records read.
-        Ok(_) if log.truncations() != truncations => {
+        Ok(_) if log.truncations_and_repairs() != truncations_and_repairs => {
             return error_response(ErrorCode::REPLICA_NOT_AVAILABLE, offsets.end);
         }
         Ok(read) if read.next_offset > offsets.start => read,

@@ -1,4 +1,4 @@
-//! Request handlers: one file per request type, grouped by subject. Those of the record path are in
+//! Request handlers: one file per request type, grouped by subject. Those of the data plane are in
 //! [`broker_shard::api`].
 //!
 //! - `table`: the supported requests with their versions, handlers and required ACLs; clients see this list;

@@ -11,8 +11,8 @@ use protocol::ApiKey;
 use super::call::{ApiSpec, HandledBy, RequiredPermission, boxed};
 
 macro_rules! handler {
-    (record_path::$module:ident) => {
-        broker_shard::api::record_path::$module
+    (data_plane::$module:ident) => {
+        broker_shard::api::data_plane::$module
     };
     ($subject:ident::$module:ident) => {
         |call| boxed(super::$subject::$module::handle(call))
@@ -40,15 +40,15 @@ macro_rules! supported_apis {
 supported_apis! {
     /// Legacy message sets up to v2, record batches from v3. If the minimum were 3, librdkafka before 2.11
     /// would disable compression.
-    Produce 0..=13 by record_path::produce on Broker needs [Topic Write, TransactionalId Write];
+    Produce 0..=13 by data_plane::produce on Broker needs [Topic Write, TransactionalId Write];
     /// Legacy message sets up to v3, sessions from v7, topic ids from v13.
-    Fetch 0..=18 by record_path::fetch on Broker needs [Topic Read];
+    Fetch 0..=18 by data_plane::fetch on Broker needs [Topic Read];
     /// Several offsets in v0, maximum timestamp from v7, local log start from v8.
-    ListOffsets 0..=11 by record_path::list_offsets on Broker needs [Topic Describe];
+    ListOffsets 0..=11 by data_plane::list_offsets on Broker needs [Topic Describe];
     /// Auto-creates topics. Top-level error from v13.
     Metadata 0..=13 by topics::metadata on Broker needs [Topic Describe, Topic Create, Cluster Create, Cluster Describe];
     /// Topic ids from v10.
-    OffsetCommit 0..=10 by record_path::offset_commit on Broker needs [Group Read, Topic Read];
+    OffsetCommit 0..=10 by data_plane::offset_commit on Broker needs [Group Read, Topic Read];
     /// Several groups from v8.
     OffsetFetch 0..=10 by groups::offset_fetch on Broker needs [Group Describe, Topic Describe];
     /// Several keys from v4. librdkafka infers LZ4 support from the presence of v0.
@@ -74,21 +74,21 @@ supported_apis! {
     /// By topic id from v6.
     DeleteTopics 0..=6 by topics::delete_topics on ActiveController needs [Topic Delete, Topic Describe];
     /// Offset -1 deletes everything below the high watermark.
-    DeleteRecords 0..=2 by record_path::delete_records on Broker needs [Topic Delete];
+    DeleteRecords 0..=2 by data_plane::delete_records on Broker needs [Topic Delete];
     /// Version 6 (two-phase commit) is not stable in Kafka 4.4.
     InitProducerId 0..=5 by transactions::init_producer_id on Broker needs [TransactionalId Write, Cluster IdempotentWrite, Topic Write];
     /// Lets consumers detect log truncation.
-    OffsetForLeaderEpoch 0..=4 by record_path::offset_for_leader_epoch on Broker needs [Topic Describe];
+    OffsetForLeaderEpoch 0..=4 by data_plane::offset_for_leader_epoch on Broker needs [Topic Describe];
     /// Sent by clients up to v3, and from v4 by brokers on a transaction's first batch (KIP-890).
-    AddPartitionsToTxn 0..=5 by record_path::add_partitions_to_txn on Broker needs [TransactionalId Write, Topic Write, Cluster ClusterAction];
+    AddPartitionsToTxn 0..=5 by data_plane::add_partitions_to_txn on Broker needs [TransactionalId Write, Topic Write, Cluster ClusterAction];
     /// Used by clients that predate KIP-890.
     AddOffsetsToTxn 0..=4 by transactions::add_offsets_to_txn on Broker needs [TransactionalId Write, Group Read];
     /// Each transaction has its own epoch from v5 (KIP-890).
-    EndTxn 0..=5 by record_path::end_txn on Broker needs [TransactionalId Write];
+    EndTxn 0..=5 by data_plane::end_txn on Broker needs [TransactionalId Write];
     /// Ends a hanging transaction.
     WriteTxnMarkers 0..=2 by transactions::write_txn_markers on Broker needs [Cluster Alter, Cluster ClusterAction];
     /// Fences stale group members from v3 (KIP-447).
-    TxnOffsetCommit 0..=6 by record_path::txn_offset_commit on Broker needs [TransactionalId Write, Group Read, Topic Read];
+    TxnOffsetCommit 0..=6 by data_plane::txn_offset_commit on Broker needs [TransactionalId Write, Group Read, Topic Read];
     /// Version 0 of the ACL requests has only literal patterns.
     DescribeAcls 0..=3 by security::describe_acls on Broker needs [Cluster Describe];
     /// Adding an existing binding succeeds.
@@ -142,7 +142,7 @@ supported_apis! {
     /// Admin clients fall back to Metadata without it.
     DescribeCluster 0..=2 by cluster::describe_cluster on AnyNode needs [Cluster Describe];
     /// Idempotent producers and their open transactions.
-    DescribeProducers 0..=0 by record_path::describe_producers on Broker needs [Topic Read];
+    DescribeProducers 0..=0 by data_plane::describe_producers on Broker needs [Topic Read];
     /// Removes the registration of a decommissioned broker.
     UnregisterBroker 0..=0 by cluster::unregister_broker on ActiveController needs [Cluster Alter];
     /// The coordinator's state of transactional ids.
@@ -167,9 +167,9 @@ supported_apis! {
     /// Members and their assignments.
     ShareGroupDescribe 1..=1 by share::share_group_describe on Broker needs [Group Describe, Topic Describe];
     /// Acquire modes and renewals from v2.
-    ShareFetch 1..=2 by record_path::share_fetch on Broker needs [Group Read, Topic Read];
+    ShareFetch 1..=2 by data_plane::share_fetch on Broker needs [Group Read, Topic Read];
     /// Renewals from v2.
-    ShareAcknowledge 1..=2 by record_path::share_acknowledge on Broker needs [Group Read, Topic Read];
+    ShareAcknowledge 1..=2 by data_plane::share_acknowledge on Broker needs [Group Read, Topic Read];
     /// Promotes an observer to a voter.
     AddRaftVoter 0..=1 by cluster::add_raft_voter on ActiveController needs [Cluster Alter];
     /// Removes a voter.
@@ -189,7 +189,7 @@ supported_apis! {
     /// Removes the registration of a controller that is no longer a voter.
     UnregisterController 0..=0 by cluster::unregister_controller on ActiveController needs [Cluster Alter];
     /// Used by `brokerctl migrate`. This and all following APIs do not exist in Kafka.
-    CopyRecords 0..=0 by record_path::copy_records on Broker needs [Cluster ClusterAction];
+    CopyRecords 0..=0 by data_plane::copy_records on Broker needs [Cluster ClusterAction];
     /// Used by `brokerctl log` and `brokerctl cluster`.
     DescribeLogDamage 0..=0 by repair::describe_log_damage on Broker needs [Cluster Describe];
     /// Verifies one segment or chunk per request.

@@ -5,17 +5,17 @@
 //! - `coordinate`: routes a request to its coordinator's shard; `merge`: combines the responses of several
 //!   shards;
 //! - `old_versions`: error codes for clients that predate them;
-//! - `records`, `share`, `offsets`, `transactions`: the handlers; `record_path`: their entry points for the
+//! - `records`, `share`, `offsets`, `transactions`: the handlers; `data_plane`: their entry points for the
 //!   table of requests.
 
 pub mod authorize;
 pub mod call;
 pub mod coordinate;
+pub mod data_plane;
 pub mod merge;
 pub mod offsets;
 pub mod old_versions;
 pub mod quotas;
-pub mod record_path;
 mod records;
 pub mod share;
 mod transactions;

@@ -1,4 +1,4 @@
-//! Starts and stops the record path of a shard.
+//! Starts and stops the data plane of a shard.
 
 use std::rc::Rc;
 

@@ -1,4 +1,4 @@
-//! The record path's interface to the control plane, which `broker_server` implements.
+//! The data plane's interface to the control plane, which `broker_server` implements.
 
 use std::rc::Rc;
 

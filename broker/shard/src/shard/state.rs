@@ -42,7 +42,7 @@ pub struct Shard {
     pub id: ShardId,
     /// State shared by all shards.
     pub broker: Arc<BrokerInfo>,
-    /// Requests to the controller, and other work off the record path.
+    /// Requests to the controller, and other work off the data plane.
     pub control: &'static dyn ControlPlane,
     /// The keys that verify OAUTHBEARER tokens, shared by all shards.
     pub oauth_keys: Arc<JwksCache>,

@@ -157,19 +157,19 @@ impl<D: Disk> ShardStore<D> {
         from_leader: bool,
     ) -> Result<bool, ReadError> {
         let path = log.segment_file(base_offset, &format!("log.repair{DELETED_FILE_SUFFIX}"));
-        let (mut rewrite, segment, offsets, truncations) = {
+        let (mut rewrite, segment, offsets, truncations_and_repairs) = {
             let _lock = self.shared.maintenance.lock().await;
             log.close_if_active(base_offset).await?;
-            let (found, truncations, interval) = {
+            let (found, truncations_and_repairs, interval) = {
                 let state = log.state.borrow();
                 let found = state.segment_ranges().find(|(segment, _)| segment.base_offset == base_offset);
-                (found, state.truncations, state.config.index_interval_bytes)
+                (found, state.truncations_and_repairs, state.config.index_interval_bytes)
             };
             let Some((segment, offsets)) = found else { return Ok(false) };
             self.shared.check_space_for_copy(segment.size)?;
             let output =
                 SegmentWriter::create(&self.shared.disk, &path, base_offset, interval, WRITE_BYTES).await?;
-            (SegmentRewrite::new(log, output, offsets.clone()), segment, offsets, truncations)
+            (SegmentRewrite::new(log, output, offsets.clone()), segment, offsets, truncations_and_repairs)
         };
         let swapped = async {
             let is_complete = match from_leader {
@@ -198,7 +198,7 @@ impl<D: Disk> ShardStore<D> {
                 repair: Some(outcome),
             };
             Ok::<_, ReadError>(
-                log.replace_segments(self, &[segment], offsets.end, truncations, content).await?,
+                log.replace_segments(self, &[segment], offsets.end, truncations_and_repairs, content).await?,
             )
         };
         let swapped = swapped.await;

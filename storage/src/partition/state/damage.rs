@@ -75,7 +75,7 @@ impl LogState {
         log.has_unrecorded_repair = true;
         outcome.missing.iter().for_each(|range| log.damage.add(range.clone()));
         // Invalidate any compaction in progress, which has read the damaged log.
-        log.truncations += 1;
+        log.truncations_and_repairs += 1;
         log.uncleanable_reason = None;
         log.waiters.wake_all();
     }

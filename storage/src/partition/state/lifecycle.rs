@@ -58,7 +58,7 @@ impl LogState {
             large_batches.on_truncated();
         }
         log.swap_count += 1;
-        log.truncations += 1;
+        log.truncations_and_repairs += 1;
         log.waiters.wake_all();
         log.check_invariants();
         self.on_segments_changed();

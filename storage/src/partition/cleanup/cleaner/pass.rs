@@ -95,9 +95,9 @@ pub(crate) async fn clean<D: Disk, H: CleanerHost>(
     config: &CleanerConfig,
     now_ms: i64,
 ) -> Result<Option<CleanReport>, StorageError> {
-    let (truncations, recycled_files, deleted_segments) = {
+    let (truncations_and_repairs, recycled_files, deleted_segments) = {
         let state = log.state.borrow();
-        (state.truncations, state.recycled_files, state.deleted_segments)
+        (state.truncations_and_repairs, state.recycled_files, state.deleted_segments)
     };
     let pass = Pass {
         store,
@@ -105,7 +105,7 @@ pub(crate) async fn clean<D: Disk, H: CleanerHost>(
         host,
         config,
         now_ms,
-        truncations,
+        truncations_and_repairs,
         recycled_files,
         filter_state: RefCell::default(),
     };
@@ -285,7 +285,7 @@ struct Pass<'a, D: Disk, H> {
     config: &'a CleanerConfig,
     now_ms: i64,
     /// The log's truncation count when the pass began.
-    truncations: u64,
+    truncations_and_repairs: u64,
     /// The log's count of recycled files when the pass began.
     recycled_files: u64,
     /// The transactions and leader epoch seen so far in the second phase.
@@ -377,7 +377,8 @@ impl<D: Disk, H: CleanerHost> Pass<'_, D, H> {
     /// `cleanup.policy`), the pass may have read another segment's bytes.
     fn is_outdated(&self) -> bool {
         let state = self.log.state.borrow();
-        state.truncations != self.truncations || state.recycled_files != self.recycled_files
+        state.truncations_and_repairs != self.truncations_and_repairs
+            || state.recycled_files != self.recycled_files
     }
 
     /// Fails if the pass must be abandoned.
@@ -504,7 +505,13 @@ impl<D: Disk, H: CleanerHost> Pass<'_, D, H> {
             };
             match self
                 .log
-                .replace_segments(self.store, &remaining[..consumed], end, self.truncations, content)
+                .replace_segments(
+                    self.store,
+                    &remaining[..consumed],
+                    end,
+                    self.truncations_and_repairs,
+                    content,
+                )
                 .await?
             {
                 true => Ok((consumed, Some(new.size))),

@@ -157,7 +157,7 @@ impl<D: Disk> Drop for PreparedSwapGuard<'_, D> {
 }
 
 impl<D: Disk> LogInner<D> {
-    /// Replaces the segments `old`, which end at `end`, with `content`. `truncations` is the log's truncation
+    /// Replaces the segments `old`, which end at `end`, with `content`. `truncations_and_repairs` is the log's
     /// count from before they were read. Returns false, without any change, if the segments have changed
     /// since.
     ///
@@ -169,7 +169,7 @@ impl<D: Disk> LogInner<D> {
         store: &ShardStore<D>,
         old: &[SegmentMeta],
         end: Offset,
-        truncations: u64,
+        truncations_and_repairs: u64,
         content: NewSegment,
     ) -> Result<bool, StorageError> {
         let NewSegment { path, repair, segment, index, aborted } = content;
@@ -185,7 +185,9 @@ impl<D: Disk> LogInner<D> {
         self.drain(SegmentPosition::new(old[0].base_offset, 0)..SegmentPosition::new(end, 0)).await?;
         shared.retained.sync_tombstones().await?;
         let _lock = shared.maintenance.lock().await;
-        let Some(first_index) = self.find_closed_segments(old, end, truncations) else { return Ok(false) };
+        let Some(first_index) = self.find_closed_segments(old, end, truncations_and_repairs) else {
+            return Ok(false);
+        };
         let (disk, directory, base) = (&shared.disk, self.directory(), new.base_offset);
         let swap = directory.join(swap_name(base, end));
         let prepared = self.prepare_swap(store, old, &new, end, repair.as_ref()).await;
@@ -272,9 +274,17 @@ impl<D: Disk> LogInner<D> {
 
     /// Returns the index of `old` among the closed segments, if they are unchanged and end at `end`. Sizes
     /// alone do not prove that: after a truncation, new segments may have grown to the same size.
-    fn find_closed_segments(&self, old: &[SegmentMeta], end: Offset, truncations: u64) -> Option<usize> {
+    fn find_closed_segments(
+        &self,
+        old: &[SegmentMeta],
+        end: Offset,
+        truncations_and_repairs: u64,
+    ) -> Option<usize> {
         let state = self.state.borrow();
-        if !state.is_online() || self.shared.flags.closing.get() || state.truncations != truncations {
+        if !state.is_online()
+            || self.shared.flags.closing.get()
+            || state.truncations_and_repairs != truncations_and_repairs
+        {
             return None;
         }
         let first_index = state.segments.iter().position(|s| s.base_offset == old[0].base_offset)?;
