@@ -49,11 +49,11 @@ def produce_until_power_loss(cluster: FaultyCluster, ledger: Ledger, rng: random
     producer.flush(TIMEOUT_SECONDS)
 
 
-def unread(cluster: FaultyCluster, ledger: Ledger) -> Ledger:
+def unread(bootstrap: str, ledger: Ledger) -> Ledger:
     """The acknowledged records that cannot be read as they were written."""
     missing = set(ledger)
-    consumer = quiet(Consumer, {"bootstrap.servers": cluster.bootstrap, "group.id": "unused", "enable.auto.commit": False, "check.crcs": True})
-    consumer.assign([TopicPartition(TOPIC, partition, 0) for partition in range(PARTITIONS)])
+    consumer = quiet(Consumer, {"bootstrap.servers": bootstrap, "group.id": "unused", "enable.auto.commit": False, "check.crcs": True})
+    consumer.assign([TopicPartition(TOPIC, partition, 0) for partition in {partition for partition, _, _ in ledger}])
     deadline = time.monotonic() + TIMEOUT_SECONDS
     while missing and time.monotonic() < deadline:
         for message in consumer.consume(100, 0.2):
@@ -81,7 +81,7 @@ def main() -> int:
     for loss in range(1, options.losses + 1):
         produce_until_power_loss(cluster, ledger, rng, report)
         cluster.restart(list(cluster.brokers))
-        missing = unread(cluster, ledger)
+        missing = unread(cluster.bootstrap, ledger)
         report.check(not missing, f"power loss {loss}: {len(missing)} of {len(ledger)} acknowledged records are missing")
         damaged = sum(node.metric("broker_log_damaged_partitions") for node in cluster.brokers.values())
         report.check(damaged == 0, f"power loss {loss}: {damaged:.0f} replicas are damaged")
@@ -90,4 +90,5 @@ def main() -> int:
     return int(report.close(cluster))
 
 
-sys.exit(main())
+if __name__ == "__main__":
+    sys.exit(main())
