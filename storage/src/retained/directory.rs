@@ -46,7 +46,7 @@ pub(crate) struct RetainedFiles<D: Disk> {
     pub gates: Rc<DiskGates>,
     pub(super) now_ms: Cell<MonotonicMs>,
     table: RefCell<SpanTable>,
-    /// The highest number that a file or a tombstone has used.
+    /// The highest number that a file, an index or a tombstone has used.
     last_file: Cell<FileNumber>,
     /// The tombstones of files that still exist. The last `unsynced` entries are not durable yet.
     tombstones: RefCell<Vec<Tombstone>>,
@@ -111,7 +111,9 @@ impl<D: Disk> RetainedFiles<D> {
             .iter()
             .filter_map(|name| FileKind::Index.parse(name.strip_suffix(LOST_SUFFIX)?))
             .collect();
-        self.last_file.set(numbers.chain(lost.last().copied()).max().unwrap_or(0));
+        // An index without its data file may be marked as lost later in this start, so its number is taken.
+        let indexed = index_names.iter().filter_map(|name| FileKind::Index.parse(name));
+        self.last_file.set(numbers.chain(indexed).chain(lost.last().copied()).max().unwrap_or(0));
         let mut indexes = stream::iter(files)
             .map(async |file| self.load_spans(file).await.map(|spans| (file, spans)))
             .buffered(CONCURRENT_INDEX_READS);

@@ -38,5 +38,5 @@ pub(crate) use directory::RetainedFiles;
 pub(crate) use fill::fill;
 pub(crate) use format::{Extent, NewSpan};
 pub use offline::SegmentFile;
-pub(crate) use reader::{Access, SegmentReader};
+pub(crate) use reader::{Access, SegmentReader, replace_with_copy};
 pub(crate) use table::{FileNumber, FileUsage, SegmentPosition, Span};

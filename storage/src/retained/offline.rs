@@ -7,12 +7,12 @@ use std::ops::Range;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
-use protocol::records::{BatchError, CRC_START};
+use protocol::records::{BatchError, CRC_START, CheckedBatch};
 
 use super::format::{
     self, DIRECTORY, FileKind, Index, KEPT_SPANS_FILE, LOST_SUFFIX, TOMBSTONE_FILES, Tombstone,
 };
-use super::reader::parts_of;
+use super::reader::{parts_of, replace_with_copy};
 use super::table::{FileNumber, SegmentPosition, Span, SpanTable};
 use crate::clock::MonotonicMs;
 use crate::journal::FILE_HEADER_BYTES;
@@ -125,7 +125,14 @@ impl SegmentFile {
             let extents = span.extents.parse(&extent_list).ok_or(io::ErrorKind::InvalidData)?;
             let data = source.open(FileKind::Data, span.file)?;
             for (range, at) in parts_of(extents, 0..span.bytes.into()) {
-                data.read_exact_at(&mut bytes[at..][..(range.end - range.start) as usize], range.start)?;
+                let batch = &mut bytes[at..][..(range.end - range.start) as usize];
+                data.read_exact_at(batch, range.start)?;
+                let start = span.range().start + at as u64;
+                if CheckedBatch::parse(batch).is_err()
+                    && let Ok(copy) = read_range(&self.file, start..start + batch.len() as u64)
+                {
+                    replace_with_copy(batch, &copy, span.start.segment);
+                }
             }
             io::Result::Ok(())
         };
@@ -233,6 +240,7 @@ fn load(source: &Source, id: TopicIdPartition) -> io::Result<SpanTable> {
             opened => opened?,
         };
         let end = format::spans_end(&read_range(&index, 0..64)?).unwrap_or(0);
+        let has_partition = |index: &Index| index.spans.iter().any(|(other, _)| *other == id);
         let is_foreign = |index: &Index| {
             let header = source
                 .open(FileKind::Data, file)
@@ -240,7 +248,8 @@ fn load(source: &Source, id: TopicIdPartition) -> io::Result<SpanTable> {
             header.is_ok_and(|header| index.is_for_another_file(&header))
         };
         let index = format::parse_index(&source.owner(), file, &read_range(&index, 0..end as u64)?);
-        let mut spans = index.filter(|index| !is_foreign(index)).map_or_else(Vec::new, |index| index.spans);
+        let index = index.filter(|index| has_partition(index) && !is_foreign(index));
+        let mut spans = index.map_or_else(Vec::new, |index| index.spans);
         spans.retain(|(other, _)| *other == id);
         table.add(file, spans, now_ms);
     }

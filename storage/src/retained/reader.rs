@@ -8,6 +8,7 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 use futures::{FutureExt, StreamExt, TryStreamExt, stream};
+use protocol::records::CheckedBatch;
 
 use super::blocks::BLOCK_BYTES;
 use super::directory::RetainedFiles;
@@ -272,6 +273,16 @@ impl<D: Disk> RetainedFiles<D> {
             }
         }
         self.read_exact(file, range).await
+    }
+}
+
+/// Replaces a corrupt retained `batch` with `copy`, the bytes at its position in the segment, if they are an
+/// intact batch of that segment. A recycled segment has the batches of an older one in its holes.
+pub(crate) fn replace_with_copy(batch: &mut [u8], copy: &[u8], segment: Offset) {
+    if copy.len() == batch.len()
+        && CheckedBatch::parse(copy).is_ok_and(|copy| copy.base_offset() >= segment.0)
+    {
+        batch.copy_from_slice(copy);
     }
 }
 

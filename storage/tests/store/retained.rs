@@ -669,6 +669,37 @@ fn a_drain_verifies_checksums() {
 }
 
 #[test]
+fn a_stale_batch_in_a_hole_never_replaces_a_corrupt_retained_one() {
+    let (copies, topic) = (complete_segments(), Topic::new(config()));
+    topic.run.shutdown();
+    // As if a partition's second segment were recycled from its first.
+    let (stale, path) = (&copies[0].0, copies[1].1.clone());
+    write(&topic.disk, &path, stale);
+    let batch_bytes = topic.expected[0].len() / 60;
+    let stale_batches = || {
+        let read = read_as_tool(&topic.disk, std::slice::from_ref(&path));
+        read.chunks(batch_bytes).zip(stale.chunks(batch_bytes)).filter(|(read, stale)| read == stale).count()
+    };
+    let outside_spans = stale_batches();
+    assert!(outside_spans < stale.len() / batch_bytes - 1);
+    for data in data_files(&topic.disk) {
+        let blocks = topic.disk.content(&data).unwrap().len() / BLOCK;
+        (1..blocks).for_each(|block| topic.disk.corrupt(&data, (block * BLOCK) as u64, 1));
+    }
+    assert_eq!(stale_batches(), outside_spans);
+}
+
+#[test]
+fn tools_read_a_restored_batch_instead_of_its_corrupt_retained_copy() {
+    let (copies, topic) = (complete_segments(), Topic::new(config()));
+    topic.run.shutdown();
+    copies.iter().for_each(|(content, path)| write(&topic.disk, path, content));
+    let intact = read_as_tool(&topic.disk, &segments(&topic.disk));
+    (3..20).for_each(|block| topic.disk.corrupt(&data_files(&topic.disk)[1], block * BLOCK as u64, 1));
+    assert!(read_as_tool(&topic.disk, &segments(&topic.disk)) == intact);
+}
+
+#[test]
 fn neither_a_drain_nor_a_repair_replaces_restored_batches_with_corrupt_ones() {
     let copies = complete_segments();
     for is_drained_first in [true, false] {
@@ -752,6 +783,22 @@ fn a_lost_file_that_is_put_back_is_set_aside() {
         .restart(config(), |disk| backup.iter().for_each(|(content, path)| write(disk, path, content)));
     assert!(!data_files(&topic.disk).contains(&data));
     assert!(contents(&topic.disk, &files(&topic.disk, "/data/strays", "data")) == backup[1].0);
+}
+
+#[test]
+fn new_files_do_not_reuse_the_numbers_of_lost_ones() {
+    let mut topic = Topic::new(config()).restart(config(), |disk| {
+        let is_lost = |path: &&PathBuf| path.iter().any(|name| name == "journal" || name == "retained");
+        disk.files().iter().filter(is_lost).for_each(|path| remove(disk, path));
+    });
+    repair_without_peers(&mut topic);
+    topic.produce(30, 100);
+    let lost: Vec<_> = files(&topic.disk, "/data/shards", "lost");
+    let retained = data_files(&topic.disk);
+    assert!(!lost.is_empty() && !retained.is_empty());
+    assert!(retained.iter().all(|data| !lost.contains(&index_of(data).with_extension("index.lost"))));
+    let topic = topic.restart(config(), |_| {});
+    assert_eq!(files(&topic.disk, "/data/strays", "data"), Vec::<PathBuf>::new());
 }
 
 #[test]

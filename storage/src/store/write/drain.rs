@@ -10,14 +10,16 @@ use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
 use futures::future::try_join;
-use protocol::records::{BATCH_HEADER_BYTES, BatchView};
+use protocol::records::{BATCH_HEADER_BYTES, CheckedBatch};
 
 use crate::disk::{Disk, DiskFile, DiskResult, OpenMode};
 use crate::error::{DiskError, StorageError};
 use crate::partition::directory::read_metadata;
 use crate::partition::log::LogInner;
 use crate::partition::segment::file_name;
-use crate::retained::{Access, FileNumber, FileUsage, RetainedFiles, SegmentPosition, Span, fill};
+use crate::retained::{
+    Access, FileNumber, FileUsage, RetainedFiles, SegmentPosition, Span, fill, replace_with_copy,
+};
 use crate::store::cleanup::strays;
 use crate::store::shared::{Shared, add};
 use crate::store::{JournalBypass, ShardStore};
@@ -87,27 +89,26 @@ fn next_batches(batch_ends: &[u64], position: u64, span_end: u64) -> Vec<Range<u
     ends.scan(0, |start, end| Some(std::mem::replace(start, end)..end)).collect()
 }
 
-/// Verifies the `batches` of a piece, and returns whether all are intact. A corrupt one is replaced with the
-/// segment's copy if that is intact, as after an interrupted drain or a restore from a backup.
+/// Verifies the checksums of the `batches` of a piece, and returns whether all match. A corrupt batch is
+/// replaced with the segment's copy if that is intact, as after an interrupted drain or a restore from a
+/// backup. Base offsets and leader epochs, which have no checksum, are left to readers and the scrub.
 async fn verify_piece(
     piece: &mut [u8],
     batches: &[Range<usize>],
-    segment: &impl DiskFile,
+    (segment, base_offset): (&impl DiskFile, Offset),
     position: u64,
 ) -> DiskResult<bool> {
-    let is_batch = |bytes: &[u8], size: usize| {
-        BatchView::parse(bytes).is_ok_and(|batch| batch.size() == size && batch.check_crc().is_ok())
-    };
     let mut is_intact = !batches.is_empty();
-    for batch in batches {
-        if is_batch(&piece[batch.clone()], batch.len()) {
+    for range in batches {
+        let batch = &mut piece[range.clone()];
+        if CheckedBatch::parse(batch).is_ok() {
             continue;
         }
         is_intact = false;
-        match segment.read_at(position + batch.start as u64, batch.len()).await {
-            Ok(copy) if is_batch(&copy, batch.len()) => piece[batch.clone()].copy_from_slice(&copy),
-            Err(error) if !error.is_unreadable() => return Err(error),
-            _ => {}
+        match segment.read_at(position + range.start as u64, batch.len()).await {
+            Ok(copy) => replace_with_copy(batch, &copy, base_offset),
+            Err(error) if error.is_unreadable() => {}
+            Err(error) => return Err(error),
         }
     }
     Ok(is_intact)
@@ -250,7 +251,8 @@ impl<D: Disk> Shared<D> {
             else {
                 break;
             };
-            let is_valid = verify_piece(&mut piece[..len], &batches, &file, position).await?;
+            let is_valid =
+                verify_piece(&mut piece[..len], &batches, (&file, span.start.segment), position).await?;
             drop(permit);
             let _write_guard = match log {
                 Some(log) => Some(log.lock_writes().await),
@@ -316,16 +318,19 @@ impl<D: Disk> LogInner<D> {
     pub(crate) async fn drain_copied_spans(&self, segment: Offset) -> Result<(), StorageError> {
         let spans: Vec<_> =
             self.shared.retained.table().spans(self.id, SegmentPosition::segment(segment)).collect();
+        if spans.is_empty() {
+            return Ok(());
+        }
+        let file = match self.shared.disk.open(&self.segment_file(segment, "log"), OpenMode::READ).await {
+            Err(error) if error.is_not_found() || error.is_unreadable() => return Ok(()),
+            opened => opened?,
+        };
         for span in spans {
-            let read = async {
-                let file = self.shared.disk.open(&self.segment_file(segment, "log"), OpenMode::READ).await?;
-                file.read_at(span.range().start, BATCH_HEADER_BYTES).await
-            };
-            match read.await {
+            match file.read_at(span.range().start, BATCH_HEADER_BYTES).await {
                 Ok(header) if header.iter().any(|byte| *byte != 0) => {
                     self.drain(span.start..span.end()).await?
                 }
-                Err(error) if !error.is_not_found() && !error.is_unreadable() => return Err(error.into()),
+                Err(error) if !error.is_unreadable() => return Err(error.into()),
                 _ => {}
             }
         }
