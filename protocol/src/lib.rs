@@ -13,6 +13,7 @@
 //! - [`cursor`]: bounds-checked reads from a slice;
 //! - [`duration`]: ISO 8601 durations in configs;
 //! - [`escape`], [`redact`]: text without control characters, and without secrets;
+//! - [`java_regex`]: the regular expressions in Kafka's settings;
 //! - [`otlp`]: the metrics that clients push;
 //! - [`partitioner`]: mapping keys to partitions;
 //! - [`properties`]: Java's properties files; [`providers`]: references in their values; [`jaas`]: login
@@ -32,6 +33,7 @@ pub mod duration;
 pub mod frame;
 pub mod header;
 pub mod jaas;
+pub mod java_regex;
 pub mod messages;
 pub mod otlp;
 pub mod partitioner;

@@ -4,8 +4,7 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use regex::Regex;
-
+use crate::java_regex;
 use crate::properties;
 
 /// The providers that a configuration declares.
@@ -67,8 +66,8 @@ impl Provider {
     }
 
     fn check_variable(&self, name: &str) -> Result<(), ProviderError> {
-        let pattern = Regex::new(&format!("^(?:{})$", self.allowlist_pattern))
-            .map_err(ProviderError::InvalidAllowlist)?;
+        let pattern =
+            java_regex::compile_anchored(&self.allowlist_pattern).map_err(ProviderError::InvalidAllowlist)?;
         match self.allowlist_pattern.is_empty() || pattern.is_match(name) {
             true => Ok(()),
             false => Err(ProviderError::VariableNotAllowed),

@@ -6,6 +6,7 @@
 
 use std::collections::BTreeSet;
 
+use protocol::java_regex;
 use regex::{Regex, RegexBuilder};
 use regex_syntax::ast::parse::ParserBuilder;
 use regex_syntax::ast::{self, Ast, ClassSetBinaryOp, ClassSetItem, Flag};
@@ -40,7 +41,7 @@ impl NamePattern {
         if pattern.len() > MAX_PATTERN_BYTES {
             return Err(PatternError::TooLong);
         }
-        let pattern = translate(pattern);
+        let pattern = java_regex::translate(pattern);
         // `build` reports a syntax error.
         if let Ok(tree) = ParserBuilder::new().nest_limit(MAX_NESTING).build().parse(&pattern) {
             ast::visit(&tree, CaseFolding::default())?;
@@ -124,34 +125,6 @@ impl ast::Visitor for CaseFolding {
             false => Ok(()),
         }
     }
-}
-
-/// The pattern with `\Q…\E` replaced by escapes, and with `\w`, `\d` and their negations defined over ASCII,
-/// as in Java and RE2J.
-fn translate(pattern: &str) -> String {
-    let mut translated = String::with_capacity(pattern.len());
-    let mut rest = pattern;
-    while let Some(index) = rest.find('\\') {
-        translated.push_str(&rest[..index]);
-        let escape = &rest[index..];
-        if let Some(quoted) = escape.strip_prefix(r"\Q") {
-            let (quoted, after) = quoted.split_once(r"\E").unwrap_or((quoted, ""));
-            translated.push_str(&regex::escape(quoted));
-            rest = after;
-        } else {
-            let end = escape.chars().take(2).map(char::len_utf8).sum();
-            translated.push_str(match &escape[..end] {
-                r"\w" => "[[:word:]]",
-                r"\W" => "[[:^word:]]",
-                r"\d" => "[0-9]",
-                r"\D" => "[^0-9]",
-                other => other,
-            });
-            rest = &escape[end..];
-        }
-    }
-    translated.push_str(rest);
-    translated
 }
 
 #[cfg(test)]

@@ -2,6 +2,7 @@
 
 use std::sync::LazyLock;
 
+use protocol::java_regex::{self, InvalidReplacement};
 use regex::Regex;
 
 const RULES_BYTES_MAX: usize = 16 * 1024;
@@ -13,11 +14,6 @@ static RULE: LazyLock<Regex> = LazyLock::new(|| {
 /// A token of a format: a reference such as `$1`, or text. A backslash has no special meaning there.
 static FORMAT_TOKEN: LazyLock<Regex> =
     LazyLock::new(|| Regex::new(r"\$([0-9]*)|[^$]+").expect("a valid pattern"));
-/// A token of a replacement, in the syntax of Java's `Matcher`: `$1`, `${name}`, an escaped character, text,
-/// or a stray `$` or `\`.
-static REPLACEMENT_TOKEN: LazyLock<Regex> = LazyLock::new(|| {
-    Regex::new(r"\$([0-9]+)|\$\{([0-9A-Za-z]+)\}|\\(.)|([^$\\]+)|[$\\]").expect("a valid pattern")
-});
 
 /// Comma-separated rules: `DEFAULT`, or `RULE:[COMPONENTS:FORMAT](FILTER)s/PATTERN/REPLACEMENT/g/L`. The
 /// first one that applies decides.
@@ -35,16 +31,16 @@ struct Rewrite {
     components: usize,
     format: Vec<Piece>,
     filter: Option<Regex>,
-    substitution: Option<(Regex, Vec<Piece>)>,
+    substitution: Option<(Regex, String)>,
     is_global: bool,
     case: fn(&str) -> String,
 }
 
-/// A part of a format or a replacement.
+/// A part of a format.
 #[derive(Debug)]
 enum Piece {
     Text(String),
-    /// The index of a component or a capturing group.
+    /// The index of a component; 0 is the realm.
     Reference(usize),
 }
 
@@ -64,8 +60,8 @@ pub enum RuleProblem {
     Syntax,
     #[error("{0} in the format does not refer to a component")]
     UnknownComponent(String),
-    #[error("{0} in the replacement does not refer to a group")]
-    UnknownGroup(String),
+    #[error(transparent)]
+    Replacement(#[from] InvalidReplacement),
     #[error(transparent)]
     Pattern(#[from] regex::Error),
 }
@@ -95,7 +91,7 @@ impl LocalRules {
         }
         let user = self.0.iter().find_map(|rule| match rule {
             Rule::Default => (realm == default_realm).then(|| parts[1].to_owned()),
-            Rule::Rewrite(rewrite) => rewrite.apply(&parts),
+            Rule::Rewrite(rewrite) => rewrite.apply(&parts).filter(|_| !java_regex::is_ambiguous(principal)),
         });
         user.filter(|user| !user.is_empty() && !user.contains(['/', '@']))
     }
@@ -106,9 +102,9 @@ impl Rewrite {
         let found = RULE.captures(rule).ok_or(RuleProblem::Syntax)?;
         let part = |index| found.get(index).map(|part| part.as_str());
         let components = found[1].parse().expect("the pattern matches one digit");
-        let substitution = match part(4).map(Regex::new).transpose()? {
+        let substitution = match part(4).map(java_regex::compile).transpose()? {
             Some(pattern) => {
-                let replacement = parse_replacement(&found[5], &pattern)?;
+                let replacement = java_regex::translate_replacement(&found[5], &pattern)?;
                 Some((pattern, replacement))
             }
             None => None,
@@ -116,7 +112,7 @@ impl Rewrite {
         Ok(Rewrite {
             components,
             format: parse_format(&found[2], components)?,
-            filter: part(3).map(|filter| Regex::new(&format!(r"\A(?:{filter})\z"))).transpose()?,
+            filter: part(3).map(java_regex::compile_anchored).transpose()?,
             substitution,
             is_global: part(6).is_some(),
             case: match part(7) {
@@ -132,7 +128,11 @@ impl Rewrite {
         if parts.len() != self.components + 1 {
             return None;
         }
-        let mut name = expand(&self.format, |index| parts.get(index).copied());
+        let pieces = self.format.iter().map(|piece| match piece {
+            Piece::Text(text) => text.as_str(),
+            Piece::Reference(index) => parts[*index],
+        });
+        let mut name: String = pieces.collect();
         if self.filter.as_ref().is_some_and(|filter| !filter.is_match(&name)) {
             return None;
         }
@@ -154,38 +154,13 @@ fn parse_format(format: &str, components: usize) -> Result<Vec<Piece>, RuleProbl
     pieces.collect()
 }
 
-/// A reference to a missing group is an error. Expanding it to nothing could give all principals the same
-/// name.
-fn parse_replacement(replacement: &str, pattern: &Regex) -> Result<Vec<Piece>, RuleProblem> {
-    let mut pieces = Vec::new();
-    for token in REPLACEMENT_TOKEN.captures_iter(replacement) {
-        let part = |index| token.get(index).map(|part| part.as_str());
-        let invalid = || RuleProblem::UnknownGroup(token[0].to_owned());
-        if let Some(digits) = part(1) {
-            // Java takes as many digits as still name a group.
-            let numbers = (1..=digits.len()).map_while(|end| {
-                let index = digits[..end].parse::<usize>().ok()?;
-                (index < pattern.captures_len()).then_some((index, &digits[end..]))
-            });
-            let (index, rest) = numbers.last().ok_or_else(invalid)?;
-            pieces.extend([Piece::Reference(index), Piece::Text(rest.to_owned())]);
-        } else if let Some(name) = part(2) {
-            let index = pattern.capture_names().position(|known| known == Some(name));
-            pieces.push(Piece::Reference(index.ok_or_else(invalid)?));
-        } else {
-            pieces.push(Piece::Text(part(3).or(part(4)).ok_or_else(invalid)?.to_owned()));
-        }
-    }
-    Ok(pieces)
-}
-
 /// Unlike `Regex::replace_all`, Java also replaces an empty match that directly follows another match.
-fn substitute(name: &str, pattern: &Regex, replacement: &[Piece], is_global: bool) -> String {
+fn substitute(name: &str, pattern: &Regex, replacement: &str, is_global: bool) -> String {
     let (mut result, mut copied, mut from) = (String::new(), 0, Some(0));
     while let Some(groups) = from.and_then(|from| pattern.captures_at(name, from)) {
         let found = groups.get(0).expect("group 0 is the match");
         result += &name[copied..found.start()];
-        result += &expand(replacement, |index| Some(groups.get(index)?.as_str()));
+        groups.expand(replacement, &mut result);
         copied = found.end();
         from = match (is_global, found.is_empty()) {
             (false, _) => None,
@@ -194,17 +169,6 @@ fn substitute(name: &str, pattern: &Regex, replacement: &[Piece], is_global: boo
         };
     }
     result + &name[copied..]
-}
-
-fn expand<'v>(pieces: &[Piece], value: impl Fn(usize) -> Option<&'v str>) -> String {
-    let mut result = String::new();
-    for piece in pieces {
-        match piece {
-            Piece::Text(text) => result += text,
-            Piece::Reference(index) => result += value(*index).unwrap_or_default(),
-        }
-    }
-    result
 }
 
 #[cfg(test)]
@@ -222,6 +186,7 @@ mod tests {
             ("Ann@AD.TEST", Some("ann")),
             ("app/a@OTHER", Some("axpp-ax")),
             ("bob/host@HOME", Some("bob")),
+            ("\u{212a}ate@AD.TEST", None),
             ("bob@OTHER", None),
             ("raw@HOME", None),
             ("a/b/c@HOME", None),
@@ -244,6 +209,7 @@ mod tests {
             (r"RULE:[1:$1]s/(.+)/$10/", "ann0"),
             (r"RULE:[1:$1]s/()()()()()()()()()(.+)/$100/", "ann0"),
             (r"RULE:[1:$1]s/n/x/", "axn"),
+            (r"RULE:[1:$1]([\w-.]+)s/\p{Alnum}/x/", "xnn"),
             (r"RULE:[1:$1]s/(.*)/$1x/g", "annxx"),
         ] {
             assert_eq!(LocalRules::parse(rule).unwrap().user("ann@R", "R").as_deref(), Some(user), "{rule}");

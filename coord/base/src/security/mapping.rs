@@ -4,6 +4,7 @@
 //! `RULE:^CN=(.*?),.*$/$1/L, DEFAULT`. `L` and `U` convert the result to lowercase or uppercase; `DEFAULT`
 //! yields the subject itself.
 
+use protocol::java_regex::{self, InvalidReplacement};
 use regex::Regex;
 
 const RULES_BYTES_MAX: usize = 16 * 1024;
@@ -33,8 +34,8 @@ pub enum MappingError {
         "invalid rule {0:?}: expected DEFAULT, or RULE:pattern/replacement/ optionally followed by L or U"
     )]
     InvalidRule(String),
-    #[error("a $ in the replacement {0:?} refers to no group of the pattern; write \\$ for a dollar sign")]
-    UnknownGroup(String),
+    #[error(transparent)]
+    InvalidReplacement(#[from] InvalidReplacement),
     #[error(transparent)]
     InvalidPattern(#[from] regex::Error),
 }
@@ -69,9 +70,8 @@ impl SubjectMapping {
             if !after.is_empty() && !after.starts_with(separators) {
                 return Err(invalid());
             }
-            let pattern = Regex::new(&format!(r"\A(?:{pattern})\z"))?;
-            let replacement = translate_replacement(replacement, &pattern)
-                .ok_or_else(|| MappingError::UnknownGroup(replacement.to_owned()))?;
+            let pattern = java_regex::compile_anchored(pattern)?;
+            let replacement = java_regex::translate_replacement(replacement, &pattern)?;
             rules.push(Rule::Replace { pattern, replacement, case });
             rest = after.trim_start_matches(separators);
         }
@@ -86,7 +86,7 @@ impl SubjectMapping {
         self.0.iter().find_map(|rule| match rule {
             Rule::Default => Some(subject.to_owned()),
             Rule::Replace { pattern, replacement, case } => {
-                let captures = pattern.captures(subject)?;
+                let captures = pattern.captures(subject).filter(|_| !java_regex::is_ambiguous(subject))?;
                 let mut name = String::new();
                 captures.expand(replacement, &mut name);
                 Some(match case {
@@ -110,44 +110,6 @@ fn split_at_slash(text: &str) -> Option<(&str, &str)> {
     Some((&text[..end], &text[end + 1..]))
 }
 
-/// Translates Java's group references. Returns `None` if a `$` refers to no group: as text or as nothing, it
-/// could give all subjects the same name.
-fn translate_replacement(replacement: &str, pattern: &Regex) -> Option<String> {
-    let mut result = String::with_capacity(replacement.len() + 2);
-    let mut rest = replacement.chars();
-    while let Some(character) = rest.next() {
-        match character {
-            '$' => {
-                let (index, after) = split_reference(rest.as_str(), pattern)?;
-                result.push_str(&format!("${{{index}}}"));
-                rest = after.chars();
-            }
-            '\\' => match rest.next() {
-                Some('$') => result.push_str("$$"),
-                other => result.extend(other),
-            },
-            other => result.push(other),
-        }
-    }
-    Some(result)
-}
-
-/// Returns the index of the group that the text after a `$` refers to, and the remaining text.
-fn split_reference<'t>(text: &'t str, pattern: &Regex) -> Option<(usize, &'t str)> {
-    let index_of = |group: &str| match group.parse::<usize>() {
-        Ok(index) => (index < pattern.captures_len()).then_some(index),
-        Err(_) => pattern.capture_names().position(|name| name == Some(group)),
-    };
-    let (group, rest) = match text.bytes().take_while(u8::is_ascii_digit).count() {
-        0 if let Some(braced) = text.strip_prefix('{') => braced.split_once('}')?,
-        0 => text
-            .split_at(text.bytes().take_while(|byte| byte.is_ascii_alphanumeric() || *byte == b'_').count()),
-        // Java consumes digits for as long as they name a group: with one group, `$10` ends in a zero.
-        digits => text.split_at((1..=digits).take_while(|end| index_of(&text[..*end]).is_some()).last()?),
-    };
-    Some((index_of(group)?, rest))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -165,6 +127,19 @@ mod tests {
     }
 
     #[test]
+    fn patterns_have_the_syntax_of_java() {
+        let mapping = SubjectMapping::parse(r"RULE:CN=([\w-.]+),\QO=a.b\E/$1/L").unwrap();
+        assert_eq!(mapping.name("CN=Kate-1.x,O=a.b").unwrap(), "kate-1.x");
+    }
+
+    #[test]
+    fn a_subject_that_only_resembles_another_does_not_get_its_name() {
+        let mapping = SubjectMapping::parse("RULE:(?i)CN=([a-z]+).*/$1/L").unwrap();
+        assert_eq!(mapping.name("CN=Kate,O=a").unwrap(), "kate");
+        assert_eq!([mapping.name("CN=\u{212a}ate"), mapping.name("CN=Kate\u{2028}x")], [None, None]);
+    }
+
+    #[test]
     fn a_group_reference_takes_the_longest_valid_number() {
         let name = |rule: &str| SubjectMapping::parse(rule).unwrap().name("CN=ann").unwrap();
         assert_eq!(name("RULE:CN=(.*)/$10/"), "ann0");
@@ -175,7 +150,7 @@ mod tests {
     fn a_reference_to_a_missing_group_is_rejected() {
         for replacement in ["$2", "${nc}", "$1@$4", "$nc", "${cn", "$(1)", "$1$", "$$1"] {
             let result = SubjectMapping::parse(&format!("RULE:CN=(?<cn>.*)/{replacement}/"));
-            assert!(matches!(result, Err(MappingError::UnknownGroup(_))), "{replacement}");
+            assert!(matches!(result, Err(MappingError::InvalidReplacement(_))), "{replacement}");
         }
         let mapping = SubjectMapping::parse(r"RULE:CN=(?<cn>.*)/${cn}\$4-$cn/").unwrap();
         assert_eq!(mapping.name("CN=ann").unwrap(), "ann$4-ann");
