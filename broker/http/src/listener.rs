@@ -75,7 +75,7 @@ impl Listener {
             (Connections::new(&CONNECTIONS[self.port as usize]), RecentMap::default());
         spawn(Rc::clone(&connections).close_idle(self.idle_timeout()));
         loop {
-            let Ok((stream, peer)) = socket.accept().await else {
+            let Ok((stream, peer)) = self.accept(&socket).await else {
                 tokio::time::sleep(OUT_OF_DESCRIPTORS_PAUSE).await;
                 continue;
             };
@@ -105,6 +105,18 @@ impl Listener {
                 tokio::task::yield_now().await;
             }
         }
+    }
+
+    async fn accept(&self, socket: &TcpListener) -> io::Result<(TcpStream, SocketAddr)> {
+        let (stream, peer) = socket.accept().await?;
+        // With so few descriptors, Kafka clients need all that are not reserved.
+        if self.port == Port::Admin
+            && CONNECTIONS[self.port as usize].usage().capacity == descriptors::ADMIN_RESERVED
+        {
+            let moved = descriptors::move_to_reserved(stream.into_std()?.into());
+            return Ok((TcpStream::from_std(moved.into())?, peer));
+        }
+        Ok((stream, peer))
     }
 
     fn idle_timeout(&self) -> Duration {

@@ -5,8 +5,8 @@
 //! kernel always assigns the lowest free number, so it is enough to reject clients whose descriptor falls in
 //! that range. No counting is needed.
 
-use std::os::fd::{AsRawFd, RawFd};
-use std::sync::atomic::{AtomicI32, Ordering};
+use std::os::fd::{AsRawFd, FromRawFd, OwnedFd, RawFd};
+use std::sync::atomic::{AtomicI32, AtomicU64, Ordering};
 
 /// The number of descriptors that are open before any client connects, such as rings, sockets and eventfds.
 const FIXED_PER_SHARD: u64 = 16;
@@ -91,24 +91,38 @@ impl DescriptorBudget {
         })
     }
 
-    /// Makes [`is_reserved`] use this budget.
+    /// Makes [`is_reserved`] and [`for_clients`] use this budget.
     pub fn enforce(&self) {
         let from = RawFd::try_from(self.reserved_from).unwrap_or(RawFd::MAX);
         RESERVED_FROM.store(from, Ordering::Relaxed);
+        CLIENTS.store(self.clients, Ordering::Relaxed);
     }
 }
 
 /// The lowest reserved descriptor number. Global, because the descriptor limit is per process.
 static RESERVED_FROM: AtomicI32 = AtomicI32::new(RawFd::MAX);
+static CLIENTS: AtomicU64 = AtomicU64::new(u64::MAX);
 
-/// The number of descriptors below the reserved range.
-pub fn unreserved() -> usize {
-    RESERVED_FROM.load(Ordering::Relaxed) as usize
+/// The number of descriptors that client connections can use.
+pub fn for_clients() -> usize {
+    CLIENTS.load(Ordering::Relaxed) as usize
 }
 
 /// Whether the descriptor is in the range that is unavailable to clients.
 pub fn is_reserved(descriptor: &impl AsRawFd) -> bool {
     descriptor.as_raw_fd() >= RESERVED_FROM.load(Ordering::Relaxed)
+}
+
+/// Moves a descriptor into the reserved range, so that its number is free for a client. Keeps it if that
+/// range is full.
+pub fn move_to_reserved(descriptor: OwnedFd) -> OwnedFd {
+    let from = RESERVED_FROM.load(Ordering::Relaxed);
+    // SAFETY: the descriptor is open, and the call touches no memory.
+    match unsafe { libc::fcntl(descriptor.as_raw_fd(), libc::F_DUPFD_CLOEXEC, from) } {
+        -1 => descriptor,
+        // SAFETY: the duplicate is new, so nothing else owns it.
+        duplicate => unsafe { OwnedFd::from_raw_fd(duplicate) },
+    }
 }
 
 #[cfg(test)]

@@ -16,6 +16,7 @@ pub(crate) mod workers;
 
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
+use broker_runtime::descriptors::ADMIN_RESERVED;
 pub use pool::{FairPool, LimitError, Share, Usage};
 pub use tenant::Tenant;
 
@@ -28,9 +29,9 @@ const CONNECTION_BYTES: usize = 64 << 10;
 const REGISTRY_BYTES_MAX: u64 = 256 << 20;
 /// The connections to the admin port, the registry and the proxy.
 const CONNECTIONS_MAX: [usize; 3] = [256, 1536, 1536];
-const CONNECTIONS_MIN: usize = 48;
-/// More than [`PROBES`] protects from eviction.
-const IDLE_CONNECTIONS_MIN: usize = 32;
+/// The same with few file descriptors. The admin port then uses its reserved ones, and the other two leave
+/// Kafka clients a quarter of the smallest budget.
+const CONNECTIONS_MIN: [usize; 3] = [ADMIN_RESERVED, 6, 6];
 
 /// The size of this node's copy of the registry.
 pub(crate) static REGISTRY_BYTES: AtomicUsize = AtomicUsize::new(0);
@@ -50,7 +51,7 @@ pub(crate) static CONNECTIONS: [FairPool; 3] = [
     FairPool::permits("http-proxy-connections", CONNECTIONS_MAX[2]),
 ];
 /// Health checks whose connection is protected from eviction. Further ones still get a response.
-pub(crate) static PROBES: FairPool = FairPool::permits("probes", 16);
+pub(crate) static PROBES: FairPool = FairPool::permits("probes", probes_max(CONNECTIONS_MAX[0]));
 /// The bytes reserved for the responses of in-flight fetches, divided among the leaders.
 pub(crate) static FETCHES: FairPool = FairPool::with_reserve("fetches", MEMORY_BYTES_MIN / 2);
 /// The proxy's long polls and event streams.
@@ -75,18 +76,28 @@ pub fn pools() -> impl Iterator<Item = &'static FairPool> {
 
 /// Leaves some of a port's connections without a request, so a new connection can always evict an idle one.
 const fn requests_max(connections: usize) -> usize {
-    let idle = connections / 8;
-    connections - if idle > IDLE_CONNECTIONS_MIN { idle } else { IDLE_CONNECTIONS_MIN }
+    let idle = match connections {
+        ..64 => connections / 2,
+        64..256 => 32,
+        _ => connections / 8,
+    };
+    connections - idle
+}
+
+/// Health checks can protect half of the connections that have no request.
+const fn probes_max(connections: usize) -> usize {
+    (connections - requests_max(connections)) / 2
 }
 
 /// Limits each port to an eighth of the `descriptors` that clients may use. Otherwise idle connections could
 /// take them all before any is evicted.
 pub(crate) fn set_descriptors(descriptors: usize) {
     for (port, connections_max) in CONNECTIONS_MAX.into_iter().enumerate() {
-        let connections = (descriptors / 8).clamp(CONNECTIONS_MIN, connections_max);
+        let connections = (descriptors / 8).clamp(CONNECTIONS_MIN[port], connections_max);
         CONNECTIONS[port].set_capacity(connections);
         REQUESTS[port].set_capacity(requests_max(connections));
     }
+    PROBES.set_capacity(probes_max(CONNECTIONS[0].capacity()));
 }
 
 /// Sizes the memory budget from the setting `memory`.

@@ -169,7 +169,7 @@ impl FairPool {
 
     /// Fails if `amount` would not fit into the empty pool.
     fn check_size(&self, amount: usize, held_per_free: usize) -> Result<(), LimitError> {
-        let limit = self.capacity() / (held_per_free + 1) * held_per_free;
+        let limit = self.capacity() - self.capacity().div_ceil(held_per_free + 1);
         if self.tenant_limit == TenantLimit::MultipleOfFree && amount > limit {
             Err(self.reject(LimitError::TooLarge { limit }))
         } else {

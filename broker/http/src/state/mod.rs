@@ -63,7 +63,7 @@ impl Admin {
         link: Arc<HttpShared>,
     ) -> Admin {
         limits::set_memory(broker.shard_memory_bytes * broker.shard_count() as u64);
-        limits::set_descriptors(broker_runtime::descriptors::unreserved());
+        limits::set_descriptors(broker_runtime::descriptors::for_clients());
         link.memory_bytes.get_or_init(|| limits::used_bytes);
         let session =
             Session::for_operator(std::net::Ipv4Addr::LOCALHOST.into(), broker.main_listener().name.clone());

@@ -173,7 +173,7 @@ fn every_route_stays_within_memory_while_probes_succeed() {
     let cluster = registry.ok("GET /v1/metadata/id")["id"].clone();
     let proxy = proxy.with("Content-Type: application/vnd.kafka.json.v2+json");
     let bodies = [dense_json(33_000, BODY_BYTES_MAX), dense_json(300_000, 3 << 20)];
-    let routes_done = AtomicUsize::new(0);
+    let (routes_done, mut worker_peak) = (AtomicUsize::new(0), 0);
     let violations = std::thread::scope(|scope| {
         let loads = scope.spawn(|| {
             let mut violations = Vec::new();
@@ -184,7 +184,9 @@ fn every_route_stays_within_memory_while_probes_succeed() {
                     .replace("/2/", "/1/")
                     .replace("GUID", guid.as_str().unwrap())
                     .replace("CLUSTER", cluster.as_str().unwrap());
-                for line in table.lines().filter(|line| !line.trim().is_empty()) {
+                for line in
+                    table.lines().filter(|line| !line.trim().is_empty()).step_by(storage::sweep::stride())
+                {
                     let words: Vec<&str> = line.split_whitespace().collect();
                     violations.extend(load(service, words[1], words[2], &bodies));
                     wait_until(|| pool_metric(&broker, "broker_http_pool_usage_ratio", "memory") == 0.0);
@@ -195,6 +197,7 @@ fn every_route_stays_within_memory_while_probes_succeed() {
         });
         while !loads.is_finished() {
             let before = routes_done.load(Ordering::Relaxed);
+            worker_peak = worker_peak.max(broker.worker_bytes());
             wait_until(|| {
                 for probe in ["/health/live", "/health/ready"] {
                     let (status, body) = broker.http_get(probe);
@@ -206,8 +209,8 @@ fn every_route_stays_within_memory_while_probes_succeed() {
         loads.join().unwrap()
     });
     assert!(violations.is_empty(), "{}", violations.join("\n"));
-    let peak = broker.peak_resident_bytes();
-    assert!(peak <= MEMORY_BYTES / 10 * 11, "{} MiB", peak >> 20);
+    let peak = broker.peak_resident_bytes() + worker_peak;
+    assert!(worker_peak > 0 && peak <= MEMORY_BYTES / 10 * 11, "{peak} bytes, {worker_peak} in workers");
 }
 
 /// Replaces the `*` in `template` with as many `filler` characters as make it `bytes` long.
@@ -221,7 +224,7 @@ fn post_largest(broker: &RunningBroker, service: &Service, path: &str, body: &st
     wait_until(|| pool_metric(broker, "broker_http_pool_usage_ratio", "memory") == 0.0);
     let (status, response) = service.send(&format!("POST {path} {body}"));
     assert!((200..300).contains(&status), "{path}: {status} {:.300}", response.to_string());
-    let peak = broker.peak_resident_bytes();
+    let peak = broker.peak_resident_bytes() + broker.worker_bytes();
     assert!(peak <= MEMORY_BYTES / 10 * 11, "{path}: {} MiB", peak >> 20);
     response
 }
@@ -577,20 +580,29 @@ fn idle_connections_are_evicted_for_new_ones() {
 #[test]
 fn idle_connections_do_not_exhaust_a_low_descriptor_limit() {
     broker_runtime::limits::raise(libc::RLIMIT_NOFILE).unwrap();
-    let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
-    let mut command = broker_command(dir.path());
-    command.args(["--set", HTTP_PORTS[0], "--set", HTTP_PORTS[1], "--set=log_filter=warn"]);
-    let mut broker = RunningBroker::launch(&mut with_limit(&command, "-n 1024"), dir.path());
-    broker.wait_until_ready();
-    let _kafka: Vec<_> = (0..300).map(|_| Client::new(&broker)).collect();
-    let ports = [("schema_registry", "/subjects"), ("http_proxy", "/topics"), ("admin", "/v1/topics")];
-    let _idle = ports.map(|(port, path)| {
-        let service = Service::new(&broker, port);
-        let idle: Vec<_> = (0..1000).map(|_| stalled_connection(1, service.address, "G")).collect();
-        service.ok(&format!("GET {path}"));
-        idle
-    });
-    Client::new(&broker).create_topic(7, "t", 1, &[]);
+    for (limit, kafka_clients, idle_connections) in [("-n 1024", 300, 1000), ("-n 256", 4, 100)] {
+        let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
+        let mut command = broker_command(dir.path());
+        command.args(["--set", HTTP_PORTS[0], "--set", HTTP_PORTS[1], "--set=log_filter=warn"]);
+        let mut broker = RunningBroker::launch(&mut with_limit(&command, limit), dir.path());
+        broker.wait_until_ready();
+        let _kafka: Vec<_> = (0..kafka_clients).map(|_| Client::new(&broker)).collect();
+        let ports = [("schema_registry", "/subjects"), ("http_proxy", "/topics"), ("admin", "/v1/topics")];
+        let _idle = ports.map(|(port, path)| {
+            let service = Service::new(&broker, port);
+            let idle: Vec<_> =
+                (0..idle_connections).map(|_| stalled_connection(1, service.address, "G")).collect();
+            service.ok(&format!("GET {path}"));
+            idle
+        });
+        Client::new(&broker).create_topic(7, "t", 1, &[]);
+        // A browser opens six connections at once.
+        for path in ["/health/live", "/v1/topics"] {
+            let requests =
+                [(); 6].map(|()| stalled_connection(2, broker.admin, &request_head("GET", path, 0)));
+            assert_eq!(requests.each_ref().map(status), [200; 6], "{limit} {path}");
+        }
+    }
 }
 
 #[test]

@@ -205,20 +205,30 @@ impl RunningBroker {
     /// The peak resident set size of the process (`VmHWM`).
     pub(crate) fn peak_resident_bytes(&self) -> u64 {
         let status = std::fs::read_to_string(format!("/proc/{}/status", self.child.id())).expect("it runs");
-        let line = status.lines().find_map(|line| line.strip_prefix("VmHWM:")).expect("Linux reports it");
-        line.trim_end_matches("kB").trim().parse::<u64>().expect("a number") << 10
+        status_bytes(&status, "VmHWM:").expect("Linux reports it")
+    }
+
+    /// The content of `/proc/PID/NAME` for each child process.
+    fn worker_files(&self, name: &str) -> Vec<String> {
+        let parent = format!("\nPPid:\t{}\n", self.child.id());
+        let content = |process: std::fs::DirEntry| {
+            let read = |name| std::fs::read_to_string(process.path().join(name)).ok();
+            read("status").filter(|status| status.contains(&parent))?;
+            read(name)
+        };
+        std::fs::read_dir("/proc").expect("mounted").flatten().filter_map(content).collect()
+    }
+
+    /// The resident memory of the child processes, without the program that they share with the broker.
+    pub(crate) fn worker_bytes(&self) -> u64 {
+        self.worker_files("status").iter().filter_map(|status| status_bytes(status, "RssAnon:")).sum()
     }
 
     /// The heap limits of the child processes in bytes, in ascending order.
     pub(crate) fn worker_heap_limits(&self) -> Vec<u64> {
-        let parent = format!("\nPPid:\t{}\n", self.child.id());
-        let limit = |process: std::fs::DirEntry| {
-            let read = |name| std::fs::read_to_string(process.path().join(name)).ok();
-            read("status").filter(|status| status.contains(&parent))?;
-            read("limits")?.split_once("Max data size")?.1.split_whitespace().next()?.parse().ok()
-        };
-        let mut limits: Vec<u64> =
-            std::fs::read_dir("/proc").expect("mounted").flatten().filter_map(limit).collect();
+        let limit =
+            |limits: &String| limits.split_once("Max data size")?.1.split_whitespace().next()?.parse().ok();
+        let mut limits: Vec<u64> = self.worker_files("limits").iter().filter_map(limit).collect();
         limits.sort_unstable();
         limits
     }
@@ -228,6 +238,11 @@ impl RunningBroker {
         statm.split_whitespace().nth(1).and_then(|pages| pages.parse::<u64>().ok()).expect("a number")
             * broker_runtime::memory::page_bytes()
     }
+}
+
+/// A size in `/proc/PID/status`.
+fn status_bytes(status: &str, field: &str) -> Option<u64> {
+    Some(status.split_once(field)?.1.split_whitespace().next()?.parse::<u64>().ok()? << 10)
 }
 
 impl Drop for RunningBroker {
