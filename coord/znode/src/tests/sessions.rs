@@ -204,11 +204,11 @@ fn no_request_overtakes_one_that_could_not_be_appended() {
 fn a_session_whose_nodes_exceed_a_batch_closes_in_steps_and_cannot_resume() {
     let mut server = Server::new();
     let client = server.connect();
-    for _ in 0..100 {
-        server.create(&client, &format!("/{}", "n".repeat(100_000)), 3).unwrap();
+    for _ in 0..20 {
+        server.create(&client, &format!("/{}", "n".repeat(400_000)), 3).unwrap();
     }
     server.call(&client, &Request::Close, |_| ()).unwrap();
-    assert!((50..100).contains(&server.core.stats().ephemeral));
+    assert!((10..20).contains(&server.core.stats().ephemeral));
     server.restart(true);
     assert_eq!(server.reconnect(&client).session, 0);
     server.advance(1);
