@@ -245,10 +245,12 @@ fn measure(args: &ProduceArgs) -> Result<Report, BenchError> {
     let last_completion_ns =
         producers.iter().map(|summary| summary.last_completion_ns).max().unwrap_or_default();
     let warmup_ns = args.warmup_seconds() * INTERVAL_NS;
-    let measured_ns = last_completion_ns.max(end_ns).saturating_sub(warmup_ns).max(1);
+    let overlap_ns = producers.iter().map(|summary| summary.warmup_overlap_ns).max().unwrap_or_default();
+    let measured_ns = overlap_ns + last_completion_ns.max(end_ns).saturating_sub(warmup_ns).max(1);
     let collector = &collectors[PRODUCER_ROLE];
     let mut report =
         Report::new("produce", started_unix_ms, collector, measured_ns as f64 / INTERVAL_NS as f64, true);
+    report.drain_seconds = (report.drain_seconds - overlap_ns as f64 / INTERVAL_NS as f64).max(0.0);
     report.cpu = Some(cpu.with_unit_costs(report.records, report.payload_bytes));
     report.settings = args.settings();
     report.settings.extend(connection_settings);

@@ -152,6 +152,8 @@ pub(crate) struct ProducerSummary {
     pub failed_records: u64,
     /// When the last batch completed, since the start of the run.
     pub last_completion_ns: u64,
+    /// See [`Worker::warmup_overlap_ns`].
+    pub warmup_overlap_ns: u64,
     /// Present with `--transactional`.
     pub transactions: Option<TransactionStats>,
 }
@@ -232,6 +234,7 @@ impl ReadyProducer {
             unfinished: worker.unfinished(),
             failed_records: worker.failed_records(),
             last_completion_ns: worker.last_completion_ns(),
+            warmup_overlap_ns: worker.warmup_overlap_ns(),
             transactions: worker.transactions.as_ref().map(|tracker| tracker.stats.take()),
         })
     }

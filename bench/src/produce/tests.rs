@@ -238,6 +238,19 @@ fn a_slow_link_shows_in_every_metric() {
 }
 
 #[test]
+fn a_request_that_spans_the_end_of_the_warm_up_counts_with_all_its_time() {
+    let broker = FakeBroker::start();
+    // The warm-up ends before the first request can have crossed the link.
+    broker.throttle(SLOW_LINK_BYTES_PER_SECOND);
+    let report = produce(
+        &broker,
+        "--rate 1 --size 45000 --batch-bytes 64KiB --partitions 1 --linger-ms 0 --warmup 1s --drain 60s",
+    );
+    assert_eq!(report.records, 2);
+    assert!(report.wire_bytes_per_second <= f64::from(SLOW_LINK_BYTES_PER_SECOND), "{report:?}");
+}
+
+#[test]
 fn records_that_linger_until_the_end_do_not_count_as_overload() {
     let report = produce(&FakeBroker::start(), "--rate 100 --partitions 1 --linger-ms 60000");
     assert_eq!((report.records, report.sustained), (100, Some(true)));

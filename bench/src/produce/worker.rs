@@ -88,6 +88,7 @@ pub(crate) struct InFlightBatch {
     batch: Batch,
     wire_bytes: usize,
     payload_bytes: u64,
+    sent_ns: u64,
 }
 
 fn earlier(wake: Option<u64>, at: u64) -> Option<u64> {
@@ -113,6 +114,7 @@ pub(crate) struct Worker {
     completed: Cell<u64>,
     timeline: Timeline,
     pub(super) last_completion_ns: Cell<u64>,
+    warmup_overlap_ns: Cell<u64>,
     failed_records: Cell<u64>,
     fatal: RefCell<Option<BenchError>>,
     stopped: Cell<bool>,
@@ -144,6 +146,7 @@ impl Worker {
             completed: Cell::new(0),
             timeline: Timeline::new(intervals),
             last_completion_ns: Cell::new(0),
+            warmup_overlap_ns: Cell::new(0),
             failed_records: Cell::new(0),
             fatal: RefCell::new(None),
             stopped: Cell::new(false),
@@ -211,6 +214,7 @@ impl Worker {
                             batch,
                             wire_bytes: batch_bytes,
                             payload_bytes,
+                            sent_ns: now,
                         });
                         state.round = round;
                         *dispatch = DispatchState::new(sender);
@@ -427,7 +431,10 @@ impl Worker {
     fn complete(&self, entry: &InFlightBatch) {
         let now = self.clock.now_ns();
         let mut current = self.interval_at(now);
-        self.last_completion_ns.set(now);
+        let (previous_ns, warmup_ns) = (self.last_completion_ns.replace(now), self.config.warmup_ns);
+        if previous_ns < warmup_ns && now >= warmup_ns {
+            self.warmup_overlap_ns.set(warmup_ns.saturating_sub(previous_ns.max(entry.sent_ns)));
+        }
         let mut partitions = self.partitions.borrow_mut();
         let accumulator = &mut partitions[entry.state_index].accumulator;
         accumulator.complete(&entry.batch);
@@ -565,6 +572,12 @@ impl Worker {
     /// When the last batch completed, since the start of the run.
     pub(crate) fn last_completion_ns(&self) -> u64 {
         self.last_completion_ns.get()
+    }
+
+    /// How much of the warm-up the broker spent on the first request that completed after it. That request
+    /// counts in full, so throughput is too high on a slow link unless this time counts too.
+    pub(crate) fn warmup_overlap_ns(&self) -> u64 {
+        self.warmup_overlap_ns.get()
     }
 
     /// Takes the fatal error, if any.

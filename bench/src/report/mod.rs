@@ -145,7 +145,7 @@ pub(crate) struct Report {
     /// The settings of the run by option name.
     pub settings: BTreeMap<&'static str, String>,
     /// Seconds counted, from the end of the warm-up to the end of the schedule or the last completion,
-    /// whichever is later.
+    /// whichever is later. A produce request that spans the end of the warm-up counts with all its time.
     pub seconds: f64,
     /// The part of `seconds` after the end of the schedule.
     pub drain_seconds: f64,
