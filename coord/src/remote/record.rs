@@ -58,7 +58,7 @@ wire_struct!(GarbageKey: id, generation, revision);
 pub struct Garbage {
     /// Objects that the manifest has dropped. Other manifests of its clone family may still reference them.
     pub objects: Vec<ObjectId>,
-    /// The generations of a removed manifest, or a discarded generation.
+    /// The generations of a removed or replaced manifest, or a discarded generation.
     pub generations: Vec<u64>,
 }
 wire_struct!(Garbage: objects, generations);

@@ -19,7 +19,8 @@ use super::node::{Lifetime, NodeState};
 use super::path;
 use super::write::{Context, TIME_TO_LIVE_MAX_MS, check_permission, find, store_shared};
 
-/// The node that a connection restored last, and its ancestors that the same connection restored.
+/// The node that a connection restored last, and at most one earlier node for each smaller depth. In a
+/// depth-first import, those are its ancestors.
 #[derive(Debug, Default)]
 pub(super) struct RestoredNodes {
     /// The depth, restore zxid and ACL version of each, from the root down. The zxid identifies a node until

@@ -12,11 +12,11 @@
 //! | `process` | One incarnation of a broker: passes inputs to its shard and handles the shard's events |
 //! | `shard` | A broker's disks, and the simulated host of the engine |
 //! | `network`, `message` | Connections between brokers, and the message types |
-//! | `client` | Producers, consumers, group members, ZooKeeper clients and an admin client |
+//! | `client` | Producers, consumers, group members, ZooKeeper and schema registry clients, an admin client |
 //! | `faults`, `data_loss` | Fault injection |
 //! | `oracle`, `history`, `checks` | The invariants of metadata, replication and storage |
-//! | `compaction`, `ownership`, `queues`, `schemas` | The invariants of each feature |
-//! | `streams`, `transactions`, `znodes` | Likewise |
+//! | `compaction`, `ownership`, `queues`, `schemas` | The invariants of compaction, groups and schemas |
+//! | `streams`, `transactions`, `znodes` | The invariants of streams groups, transactions and znodes |
 //! | `tiering` | The bucket, its restore points, and the restore that ends a run |
 //! | `trace`, `random` | The trace of a run; the seeded random number generator |
 //! | [`cli`] | The command line |

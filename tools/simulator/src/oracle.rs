@@ -494,7 +494,7 @@ impl Oracle {
         }
     }
 
-    // ---- partition ownership in groups
+    // ---- groups, transactions and final checks
 
     fn group(&mut self, group: &'static str) -> &mut GroupModel {
         self.groups.entry(group).or_default()

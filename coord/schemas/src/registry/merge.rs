@@ -13,7 +13,7 @@ impl State {
     ///
     /// After an import, this registry is authoritative for the ids up to its highest. Those that it lacks are
     /// returned as soft-deleted, so that records can still be decoded. It is also authoritative for settings,
-    /// except for subjects and contexts that only have later ids.
+    /// except for subjects and contexts in which it has no schema and `former` has a later id.
     pub fn missing_entries_of(&self, former: &State) -> State {
         let is_new = |scope: &str| {
             !scope.is_empty()
