@@ -1,5 +1,5 @@
 //! The data plane of a shard. Release builds optimize this crate for speed, and `broker_server` above it for
-//! size. A module uses only those listed before it:
+//! size. A module uses only those listed before it, except that `shard` uses an error type of `api`:
 //!
 //! - `security`: sessions, the authorizer, certificates and keys;
 //! - `net`: Kafka client connections;

@@ -1,7 +1,7 @@
 //! Tiered storage on one shard: the I/O and tasks that drive `storage::remote` and `coord::remote`.
 //!
 //! - `host`: the interface to the shard; `state`: settings, state and metrics;
-//! - `tasks`: starts due work, once per tick;
+//! - `tasks`: starts due work, on each tick and when a tiered log changes;
 //! - [`catalog`]: commands to a partition's catalog, on any node;
 //! - `writer`: a leader's changes to its manifest; `upload`: chunks; `retention`, `pages`, `compaction`: old
 //!   chunks;

@@ -324,7 +324,8 @@ fn start<H: Host>(host: &Rc<H>, id: TopicIdPartition) {
     send_replies(host);
 }
 
-/// Called when a replica's work queue is empty. If the replica has been removed, starts its successor.
+/// Called when a replica's work queue is empty or a pause ends. If the start of the partition's next replica
+/// was blocked, starts it.
 pub(super) fn on_work_drained<H: Host>(host: &Rc<H>, id: TopicIdPartition) {
     if host.replicas().start_blocked.borrow_mut().remove(&id) {
         start(host, id);

@@ -652,7 +652,8 @@ impl Random {
     }
 }
 
-/// Asserts that all logs are identical and contain every acknowledged batch once, in order.
+/// Asserts that all replicas are in sync, and that their logs are identical and contain every acknowledged
+/// batch once, in order.
 fn assert_logs_consistent(cluster: &mut Cluster, producers: &[Producer], context: &str) {
     for (partition, producer) in producers.iter().enumerate() {
         let partition = partition as i32;
@@ -669,8 +670,8 @@ fn assert_logs_consistent(cluster: &mut Cluster, producers: &[Producer], context
             sequences.len() as i32 >= producer.acknowledged,
             "{context}: partition {partition} lost acknowledged batches"
         );
-        let in_sync = &cluster.image.topic("orders").unwrap().partition(PartitionId(partition)).unwrap();
-        assert_eq!(in_sync.in_sync_replicas.len(), NODES as usize, "{context}: partition {partition}");
+        let state = &cluster.image.topic("orders").unwrap().partition(PartitionId(partition)).unwrap();
+        assert_eq!(state.in_sync_replicas.len(), NODES as usize, "{context}: partition {partition}");
     }
 }
 

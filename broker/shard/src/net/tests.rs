@@ -517,7 +517,7 @@ fn connections_beyond_the_limit_are_closed_immediately() {
 }
 
 #[test]
-fn shutdown_drains_requests_in_progress_and_refuses_new_connections() {
+fn shutdown_abandons_a_stuck_request_and_refuses_new_connections() {
     let server = TestServer::start(64 << 20, |_| {});
     let address = server.address;
     let mut client = server.connect();

@@ -1,6 +1,6 @@
 //! Requests that read or write partition logs. `old_produce` and `old_fetch` convert the message formats
 //! before Kafka 0.11; `fetch_shards` divides a fetch among shards; `leader_hints` names the current leader in
-//! error responses.
+//! error responses; `validated_append` checks the schemas of produced batches.
 
 pub(crate) mod copy_records;
 pub(crate) mod delete_records;
