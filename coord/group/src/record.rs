@@ -209,7 +209,7 @@ mod tests {
         record
     }
 
-    // The keys and values in these tests were captured from the log of Apache Kafka 4.1.1.
+    // The keys and values in the next four tests were captured from the log of Apache Kafka 4.1.1.
 
     #[test]
     fn a_committed_offset_matches_kafkas_encoding() {

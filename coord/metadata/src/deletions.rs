@@ -98,7 +98,7 @@ mod tests {
     }
 
     #[test]
-    fn an_existing_topic_is_never_deleted() {
+    fn an_existing_topic_never_counts_as_deleted() {
         let mut image = after_deleting_a(2);
         let mut recreated = replayed(&[format(2), create(A)]);
         recreated.inherit_deletions(&image);

@@ -602,7 +602,7 @@ mod tests {
 
     use super::*;
 
-    fn one_of_each() -> Vec<MetadataRecord> {
+    fn sample_records() -> Vec<MetadataRecord> {
         let topic_id = Uuid::from_u128(0x0102_0304_0506_0708_090a_0b0c_0d0e_0f10);
         let partition = PartitionImage {
             leader_epoch: LeaderEpoch(2),
@@ -724,7 +724,7 @@ mod tests {
 
     #[test]
     fn records_round_trip_and_every_truncation_is_an_error() {
-        let records = one_of_each();
+        let records = sample_records();
         let entry = encode_entry(&records);
         assert_eq!(decode_entry(&entry).unwrap(), records);
         for end in 0..entry.len() {

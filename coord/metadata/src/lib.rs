@@ -3,6 +3,7 @@
 //! - [`image`]: [`MetadataImage`], the current state, which only `replay` changes;
 //! - [`partition`]: [`PartitionImage`], one partition's state, and the rules for leader and ISR changes;
 //! - [`deletions`]: the ids of deleted topics; [`lineage`]: the history of active controllers;
+//! - `backup`: the state of the backup and of a restore; `conflict`: the causes of replay errors;
 //! - [`record`]: [`MetadataRecord`], and the table of record types;
 //! - [`entry`]: the binary format of log entries;
 //! - [`decide`]: pure functions from (image, command) to (records, reply);

@@ -2,10 +2,9 @@
 //!
 //! Each transition returns the state that a
 //! [`PartitionChange`](super::record::MetadataRecord::PartitionChange) record would install, with the next
-//! partition epoch, and the next leader epoch if the leader changed. Transitions maintain one invariant
-//! (KIP-966, Kafka's `PartitionChangeBuilder`): every ISR member and eligible leader replica has all
-//! committed records on disk, unless it is in `damaged_replicas`. Electing an intact one therefore loses
-//! nothing.
+//! partition epoch. Transitions maintain one invariant (KIP-966, Kafka's `PartitionChangeBuilder`): every ISR
+//! member and eligible leader replica has all committed records on disk, unless it is in `damaged_replicas`.
+//! Electing an intact one therefore loses nothing.
 
 use coord_base::error::CoordError;
 use coord_base::types::{BrokerId, LeaderEpoch};

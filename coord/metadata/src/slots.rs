@@ -66,7 +66,7 @@ mod tests {
     }
 
     #[test]
-    fn an_exception_applies_to_its_broker_only() {
+    fn an_override_applies_to_its_broker_only() {
         let id = TopicIdPartition::new(Uuid::nil(), PartitionId(0));
         let slots = Slots { shared: 11, overrides: [(BrokerId(2), 5)].into() };
         let owners = [1, 2, 3].map(|broker| shard_of(&id, Some(&slots), BrokerId(broker), 8));

@@ -53,7 +53,8 @@ pub enum Effect {
 /// The role of a replica in the current leader epoch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Role {
-    /// The partition has no known leader, or this broker is no longer one of its replicas.
+    /// The partition has no known leader, its leader is an earlier registration of this broker, or this
+    /// broker is no longer one of its replicas.
     Leaderless,
     Follower {
         leader: BrokerId,

@@ -1,4 +1,4 @@
-//! Handwritten schedules. Each finds a planted bug that random schedules reach too rarely, and passes without
+//! Scripted schedules. Each finds a planted bug that random schedules reach too rarely, and passes without
 //! it.
 
 use coord_base::types::BrokerId;

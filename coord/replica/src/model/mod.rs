@@ -7,7 +7,7 @@
 //! - [`world`]: the nodes, the messages in flight, and the possible steps;
 //! - [`invariants`]: the checks after each step;
 //! - [`schedule`]: the seeded choice of steps;
-//! - [`directed`]: handwritten schedules for cases that random ones reach too rarely.
+//! - [`directed`]: scripted schedules for cases that random ones reach too rarely.
 //!
 //! Messages are lost, duplicated and reordered. Real channels give stronger guarantees, so the invariants
 //! hold there too.

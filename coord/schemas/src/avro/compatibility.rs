@@ -1,4 +1,5 @@
-//! The specification's schema resolution. The rules have the names of Java's `SchemaCompatibility`.
+//! The specification's schema resolution. The rules have the names of Java's `SchemaCompatibility`, except
+//! AMBIGUOUS_ALIAS.
 
 use std::collections::{BTreeMap, BTreeSet};
 

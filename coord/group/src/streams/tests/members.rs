@@ -35,7 +35,7 @@ fn a_lost_response_is_repeated_and_other_epochs_are_fenced() {
 }
 
 #[test]
-fn members_that_do_not_revoke_or_send_heartbeats_are_removed() {
+fn a_member_is_removed_after_its_rebalance_or_session_timeout() {
     for reloads in [false, true] {
         let h = &mut harness();
         let [a] = stable_group(h, ["a"]);

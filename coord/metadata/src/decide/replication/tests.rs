@@ -185,7 +185,7 @@ fn a_broker_that_lost_its_data_is_not_an_eligible_leader() {
 }
 
 #[test]
-fn an_unclean_election_happens_only_where_the_topic_allows_it_and_is_recorded() {
+fn by_default_an_unclean_election_happens_only_on_request_and_is_recorded() {
     let mut cluster = Cluster::new("1");
     cluster.propose(&BROKERS[..1]).unwrap();
     cluster.fence(BROKERS[0]);
@@ -329,19 +329,19 @@ fn a_repeated_registration_keeps_its_broker_epoch() {
 #[test]
 fn a_new_controller_clears_eligible_replicas_only_if_the_isr_meets_its_minimum() {
     let mut cluster = Cluster::new("3");
-    let unblock = |cluster: &mut Cluster| {
+    let clear_elr = |cluster: &mut Cluster| {
         cluster.run(|view| Ok(clear_stale_elr(view))).unwrap();
         let state = cluster.state();
         (state.eligible_leader_replicas.len(), state.partition_epoch)
     };
     cluster.fence(BROKERS[2]);
     let epoch = cluster.state().partition_epoch;
-    assert_eq!(unblock(&mut cluster), (1, epoch));
+    assert_eq!(clear_elr(&mut cluster), (1, epoch));
 
     let (topic_id, config) = (cluster.topic, "min.insync.replicas".to_owned());
     cluster.image.replay(&MetadataRecord::TopicConfig { topic_id, config, value: None }).unwrap();
-    assert_eq!(unblock(&mut cluster), (0, epoch + 1));
-    assert_eq!(unblock(&mut cluster), (0, epoch + 1), "nothing is left to change");
+    assert_eq!(clear_elr(&mut cluster), (0, epoch + 1));
+    assert_eq!(clear_elr(&mut cluster), (0, epoch + 1), "nothing is left to change");
 }
 
 #[test]
