@@ -10,7 +10,7 @@ use std::rc::Rc;
 /// Why a batch was not appended.
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum AppendError {
-    /// The partition is deleted or being deleted.
+    /// The partition is deleted, being deleted, or sealed for a move to another data directory.
     #[error("the partition has been deleted")]
     Deleted,
     /// The partition is damaged and awaits repair, or is still being loaded from tiered storage.
@@ -137,7 +137,8 @@ pub enum ReadError {
         "offset {offset} is out of range: the log start offset is {log_start_offset} and the log end offset is {log_end_offset}"
     )]
     OffsetOutOfRange { offset: Offset, log_start_offset: Offset, log_end_offset: Offset },
-    /// The partition is deleted or being deleted.
+    /// The partition is deleted or being deleted. A log that is sealed for a move also rejects truncation and
+    /// DeleteRecords with this error.
     #[error("the partition has been deleted")]
     Deleted,
     /// The partition is damaged, or is still being loaded from tiered storage.

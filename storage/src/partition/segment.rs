@@ -187,7 +187,7 @@ mod tests {
     }
 
     #[test]
-    fn a_segment_rolls_by_size_age_index_and_offset_range_but_never_when_empty() {
+    fn only_a_nonempty_segment_rolls_by_size_age_index_or_offset_range() {
         let config = LogConfig {
             segment_bytes: 1000,
             segment_ms: 100,

@@ -66,7 +66,8 @@ impl<D: Disk> LogInner<D> {
         Ok(added.commit)
     }
 
-    /// Returns the retention decision for the oldest segment.
+    /// Returns the retention decision for the oldest segment. In a tiered log, may mark it as due for
+    /// eviction.
     pub(crate) fn retention_decision(&self, now_ms: i64) -> RetentionDecision {
         let mut due_end = None;
         let decision = self.assess_retention(now_ms, &mut due_end);

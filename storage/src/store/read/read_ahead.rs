@@ -27,7 +27,8 @@ use std::collections::{BTreeMap, VecDeque};
 /// The maximum size of a read-ahead piece, unless a single batch is larger. At 128 KiB, the extra operations
 /// cost more than they gain.
 pub(crate) const PIECE_BYTES_MAX: usize = 256 << 10;
-/// The minimum size of a piece, except at the end of a segment. Smaller reads are no cheaper.
+/// The minimum target size of a read-ahead piece, which is then cut at a batch boundary. Smaller reads are no
+/// cheaper.
 pub(crate) const PIECE_BYTES_MIN: usize = 128 << 10;
 /// The maximum read-ahead window of one reader.
 const WINDOW_BYTES_MAX: usize = 4 << 20;

@@ -1,5 +1,6 @@
 //! Removal of partitions that were reassigned while this broker was down. Their journal entries and
-//! directories are discarded once the store is open.
+//! directories are discarded once the store is open; the directory of a tiered partition moves to
+//! `reassigned/` instead.
 //!
 //! If such a partition is assigned here again, it starts empty, and none of its former data may reappear. So
 //! the deletion is recorded in the journal before the directory is removed. A crash in between leaves the

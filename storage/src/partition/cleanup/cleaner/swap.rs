@@ -73,7 +73,7 @@ pub(crate) fn is_swap_file(name: &str) -> bool {
 }
 
 /// Completes interrupted swaps and removes unfinished files. `names` are the files in the directory. Must run
-/// before the segments are loaded. Returns whether anything changed.
+/// before the segments are loaded. Returns whether the directory must be listed again.
 pub(crate) async fn recover<D: Disk>(
     disk: &D,
     directory: &Path,

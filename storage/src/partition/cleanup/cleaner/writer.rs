@@ -14,7 +14,7 @@ use crate::{
 use protocol::records::BatchView;
 use std::path::Path;
 
-/// A cleaned segment that is being written.
+/// A cleaned or repaired segment that is being written.
 pub(crate) struct SegmentWriter<D: Disk> {
     disk: D,
     file: D::File,
