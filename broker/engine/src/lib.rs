@@ -1,7 +1,7 @@
 //! The stateful parts of a broker: the I/O and tasks that drive the state machines of `coord` and the logs of
 //! `storage`.
 //!
-//! The code is generic over host traits (`host.rs` in each module), which the broker's shard and the
+//! The code is generic over host traits (in `host.rs` files), which the broker's shard and the
 //! simulator implement. A module uses only those listed before it:
 //!
 //! - `invariants`: assertions that the simulator must reach;
@@ -16,10 +16,10 @@
 //! - `metadata`: applies committed metadata to a shard's image, logs, replicas and coordinators;
 //! - `share`: share partitions on their leaders;
 //! - `controller`: the metadata quorum, the active controller and broker registration;
+//! - `repair`: reports damaged replicas and repairs them from the others;
 //! - `remote`: tiered storage, restore points and restores;
 //! - `schemas`: the log of the schema registry;
-//! - `logs`: opens, maintains and compacts a shard's logs;
-//! - `repair`: reports damaged replicas and repairs them from the others.
+//! - `logs`: opens, maintains and compacts a shard's logs.
 
 pub mod controller;
 pub mod coordinators;

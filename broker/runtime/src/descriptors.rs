@@ -63,7 +63,7 @@ pub struct TooFewDescriptors {
 }
 
 impl DescriptorBudget {
-    /// Divides `limit` descriptors. The error is a message for the operator.
+    /// Divides `limit` descriptors.
     pub fn allocate(
         limit: u64,
         requirements: DescriptorRequirements,

@@ -1,5 +1,5 @@
-//! The runtime of a shard: glommio plus a separate io_uring ring, or epoll as a fallback. No other crate of
-//! the broker uses glommio's executor.
+//! The runtime of a shard: glommio plus a separate io_uring ring, or epoll as a fallback. Elsewhere in the
+//! broker, only the disk layer of `storage` uses glommio's executor.
 //!
 //! - `executor`: one pinned executor per shard; `launch`: starts executors reliably; `watchdog`, `interrupt`:
 //!   wake an executor that parks with work pending;

@@ -42,7 +42,7 @@ pub enum UringError {
     Setup(io::Error),
 }
 
-/// Checks that rings can be created. The error is a message for the operator.
+/// Checks that rings can be created.
 pub fn check() -> Result<(), UringError> {
     check_memlock()?;
     match try_ring() {

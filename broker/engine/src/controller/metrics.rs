@@ -1,5 +1,5 @@
-//! Metrics of the metadata quorum and the cluster, under the Prometheus names of Kafka's metrics. Collected
-//! on shard 0.
+//! Metrics of the metadata quorum and the cluster, under Kafka's Prometheus names where it has an equivalent.
+//! Collected on shard 0.
 
 use std::rc::Rc;
 

@@ -68,7 +68,7 @@ async fn initialize<H: ControllerHost>(shard: &Rc<H>) -> Result<(), ControllerEr
     // In a cluster, `watch_sessions` elects the missing leaders instead.
     let is_standalone = shard.controller_config().is_standalone();
     let elected = is_standalone.then(|| controller.commit_with_view(|view| Ok(elect_missing_leaders(view))));
-    let unblocked = controller.commit_with_view(|view| Ok(clear_stale_elr(view)));
+    let elr_cleared = controller.commit_with_view(|view| Ok(clear_stale_elr(view)));
     cluster_created.await?;
     let users = shard.controller_config().bootstrap_users.clone();
     let users_created = controller.commit(move |image, _| create_bootstrap_users(image, users));
@@ -76,7 +76,7 @@ async fn initialize<H: ControllerHost>(shard: &Rc<H>) -> Result<(), ControllerEr
         0 => {}
         users => broker_log::info!(users, "created the initial users from bootstrap_users_file"),
     }
-    unblocked.await?;
+    elr_cleared.await?;
     OptionFuture::from(elected).await.transpose().map(drop)
 }
 

@@ -1,6 +1,7 @@
 //! State that belongs to the whole node.
 //!
-//! - `info`: what all shards share, and how a shard's memory is divided;
+//! - `info`: what all shards share;
+//! - `shard_memory`: how a shard's memory is divided;
 //! - `budgets`: rate and concurrency limits across shards;
 //! - `data_dirs`: the online and offline data directories;
 //! - `share_sessions`: the sessions of share consumers;

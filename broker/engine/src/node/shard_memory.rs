@@ -8,7 +8,7 @@ const OVERHEAD_BYTES_MAX: u64 = 48 << 20;
 const AUXILIARY_BYTES_MIN: u64 = 5 << 20;
 const AUXILIARY_BYTES_MAX: u64 = 80 << 20;
 
-/// The parts of a shard's *data memory*, which excludes tiered storage and the process and allocator overhead.
+/// The parts of a shard's *data memory*, which excludes tiered storage and process and allocator overhead.
 #[derive(Debug, Clone, Copy)]
 pub struct ShardMemory {
     /// The budget for requests and responses in flight: half, but enough for the largest request.
@@ -41,9 +41,9 @@ fn data_bytes(memory_bytes: u64, needed_bytes: u64) -> u64 {
     (memory_bytes - overhead).max(needed_bytes.min(memory_bytes))
 }
 
-fn auxiliary_bytes(memory_bytes: u64, request_bytes: u64) -> u64 {
-    let remaining = memory_bytes.saturating_sub(request_bytes + SHARD_CACHE_BYTES_MIN);
-    (memory_bytes / 6).min(remaining).clamp(AUXILIARY_BYTES_MIN, AUXILIARY_BYTES_MAX)
+fn auxiliary_bytes(data_bytes: u64, request_bytes: u64) -> u64 {
+    let remaining = data_bytes.saturating_sub(request_bytes + SHARD_CACHE_BYTES_MIN);
+    (data_bytes / 6).min(remaining).clamp(AUXILIARY_BYTES_MIN, AUXILIARY_BYTES_MAX)
 }
 
 #[cfg(test)]

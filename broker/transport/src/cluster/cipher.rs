@@ -56,7 +56,7 @@ impl LinkKeys {
     /// Generates a key pair.
     ///
     /// # Errors
-    /// The system's random number generator failed.
+    /// The system's random number generator failed, or rustls rejected the key or the configuration.
     pub fn new() -> Result<LinkKeys, KeyError> {
         let key = EcdsaKeyPair::generate_pkcs8(&ECDSA_P256_SHA256_ASN1_SIGNING, &SystemRandom::new())
             .map_err(KeyError::Generation)?;

@@ -57,8 +57,8 @@ impl Secret {
 
     /// Computes an HMAC that proves possession of the secret, and is valid only for `role` and `messages`.
     pub fn proof(&self, role: &str, messages: &[&[u8]]) -> [u8; PROOF_BYTES] {
-        // The concatenation is unambiguous: no role is a prefix of another, and only the last message may
-        // vary in length.
+        // The concatenation is unambiguous: no role is a prefix of another, and at most one message varies
+        // in length.
         hmac_sha256(&self.0, &[&[role.as_bytes()], messages].concat())
     }
 

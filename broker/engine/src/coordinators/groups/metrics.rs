@@ -1,4 +1,4 @@
-//! Metrics of a shard's group coordinators, under the Prometheus names of Kafka's metrics.
+//! Metrics of a shard's group coordinators, under Kafka's Prometheus names where it has an equivalent.
 
 use std::collections::BTreeMap;
 

@@ -8,7 +8,7 @@
 //! | `restore`: takes ownership and restores metadata | `fill`: restores logs |
 //! | `lease`: renews the backup lease; `takeover`: transfers ownership | |
 //! | `points`: selects a restore point; `verify`: verifies it | |
-//! | `topic`: restores one topic; `tail`: converts packs to chunks | |
+//! | `topic`: restores one topic; `tail`: converts packs to chunks | `tail`: aborts open transactions |
 //! | `clone`: creates a clone | `clone`: uploads the source's tail |
 
 mod clone;

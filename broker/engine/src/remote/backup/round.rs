@@ -29,7 +29,7 @@ use crate::remote::{RemoteHost, collector, probe, quarantine};
 
 const LOGGER: &str = "broker::remote";
 
-/// The initial time limit for pausing the coordinators. Doubles with each retry, up to
+/// The initial limit on how long the coordinators stay paused. Doubles with each retry, up to
 /// `ATTEMPTS_BEFORE_PARTIAL` times.
 const PAUSE_TIMEOUT_MS: u32 = 100;
 /// The number of failed attempts after which a partial point is accepted, unless the newest complete point is
