@@ -1,14 +1,15 @@
 //! The patterns and replacements of `java.util.regex`, which Kafka's settings use, for the `regex` crate.
 //!
-//! What needs backtracking has no translation: look-around, backreferences and atomic groups are errors, and
-//! possessive quantifiers are greedy.
+//! Constructs that need backtracking have no translation: look-around, backreferences and atomic groups are
+//! errors, and possessive quantifiers are treated as greedy.
 
 use regex::Regex;
 
 /// Java's POSIX classes, such as `\p{Alnum}`. The `regex` crate has them in lowercase, as `[[:alnum:]]`.
 const POSIX_CLASSES: &str = "ASCII Alnum Alpha Blank Cntrl Digit Graph Lower Print Punct Space Upper XDigit";
 
-/// A `$` that refers to no group. As text or as nothing, it could give all principals the same name.
+/// A replacement has a `$` that refers to no group, or ends with a backslash. Treating such a `$` as literal
+/// or empty text could map all principals to the same name.
 #[derive(Debug, thiserror::Error)]
 #[error(
     "a $ in the replacement {0:?} refers to no group of the pattern, or a backslash escapes nothing; \

@@ -21,7 +21,7 @@ pub enum ClientError {
     /// TLS failed in a way that a retry will not fix.
     #[error("TLS connection to {address} failed: {reason}")]
     Tls { address: String, reason: String },
-    /// A request has a string or a list that the protocol cannot carry.
+    /// A request has a string or list that is too long, or a field that the negotiated version cannot carry.
     #[error("cannot encode {api}: {reason}")]
     Unencodable {
         /// The request's name.

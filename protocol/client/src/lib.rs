@@ -1,7 +1,8 @@
 //! The Kafka client of `brokerctl`, the console and `bench`.
 //!
-//! The client is asynchronous, but has no executor, sockets or clock: a [`Transport`] supplies them. All
-//! operations are methods of [`Client`], take `&self` and may run concurrently. Futures need not be `Send`.
+//! The client is asynchronous and has no executor. A [`Transport`] supplies its sockets and clock; only SASL
+//! session renewal reads the system's clock. The methods of [`Client`] take `&self` and may run concurrently.
+//! Futures need not be `Send`.
 //!
 //! | module | subject |
 //! |---|---|
@@ -13,10 +14,10 @@
 //! | `offsets`, `position`, `produce`, `fetch` | partition data |
 //! | `leaders`, `fetch_round` | cached leaders, and fetches routed with them |
 //! | `consumer` | reading records from assigned partitions, with retries |
-//! | `group` | consumer groups: descriptions, committed offsets, offset resets, membership |
+//! | `group` | descriptions and offset resets of all group types; consumer groups' offsets and membership |
 //! | `share` | share groups: the consumer, start offsets |
-//! | `transaction` | transactions: descriptions, hanging transactions |
-//! | `admin` | topics, configs, ACLs, users, quotas, the cluster |
+//! | `transaction` | transactions: the producer, descriptions, finding and aborting hanging transactions |
+//! | `admin` | topics, configs, ACLs, users, quotas, reassignments, the cluster, this broker's extensions |
 //! | `error` | error types |
 
 mod admin;

@@ -63,7 +63,7 @@ pub(super) struct Node {
     shard_due_us: Option<u64>,
     /// The disks were replaced or rolled back, and the node has not registered since.
     pub(super) is_wiped: bool,
-    /// Files were damaged while the node was down, and it has not been unfenced since.
+    /// Log files were damaged or lost while the node was down, and it has not been unfenced since.
     pub(super) has_unreported_damage: bool,
     pub(super) paused_until_us: u64,
     /// The events that arrived while the process was paused, in order.

@@ -107,7 +107,7 @@ fn runs_violate_no_invariant_and_cover_their_workloads() {
 }
 
 #[test]
-fn tiered_runs_replay_and_end_in_a_restore() {
+fn tiered_runs_are_deterministic_and_end_in_a_restore() {
     let tiered = |seed| run(seed, Settings { workload: Some(Workload::Tiering), ..settings(seed) });
     let reports: Vec<_> = (0..SEEDS / 4).map(tiered).collect();
     for report in &reports {

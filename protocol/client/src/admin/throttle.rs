@@ -100,8 +100,8 @@ impl<T: Transport> Client<T> {
         Ok(())
     }
 
-    /// Like [`Client::clear_throttle`] with retries, but only if no reassignment is known to be in progress:
-    /// one started by another client may depend on the same configs.
+    /// Like [`Client::clear_throttle`] with retries, but does nothing if a reassignment is in progress or the
+    /// reassignments cannot be listed: one started by another client may depend on the same configs.
     pub async fn clear_throttle_if_idle(&self, throttle: &Throttle) -> Result<(), ClientError> {
         match self.retry_reconnecting(async || self.reassignments().await).await {
             Ok(ongoing) if ongoing.is_empty() => {

@@ -99,7 +99,8 @@ impl<T: Transport> Client<T> {
         self.delete_credentials(user, &mechanisms).await.map(|()| true)
     }
 
-    /// Kafka rejects a request with two changes for one user, even for different mechanisms.
+    /// Callers send one change per request: Kafka rejects two changes for one user, even for different
+    /// mechanisms.
     async fn alter_users(&self, request: AlterUserScramCredentialsRequest<'_>) -> Result<(), ClientError> {
         let mut connection = self.controller().await?;
         let response = connection.call(&request).await?;

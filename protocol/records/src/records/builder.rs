@@ -1,4 +1,4 @@
-//! Builds record batches for tests, the benchmark's producer, coordinators, compaction and recompression.
+//! Building and recompression of record batches.
 
 use bytes::Bytes;
 use zerocopy::{FromZeros, IntoBytes};

@@ -15,7 +15,8 @@ pub enum BatchError {
         needed: usize,
         available: usize,
     },
-    /// The length field is smaller than a header or negative.
+    /// The length field is negative or too small for a header. `CheckedBatch::parse` also reports trailing
+    /// bytes this way.
     #[error("The record batch has an invalid length of {0}")]
     InvalidLength(i32),
     /// A message set of format v0 or v1.

@@ -28,6 +28,7 @@
 //! | `copy` | preparing batches for copying to another cluster |
 //! | `input` | the byte sources of validation (a slice or a decompressor) |
 //! | `walk` | scanning one record's fields |
+//! | `varint` | zigzag varints |
 //! | `error` | [`BatchError`] and its error codes |
 
 mod assign;
