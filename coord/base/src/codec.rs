@@ -1,4 +1,5 @@
-//! Primitive types of the metadata log's encoding. Every length is checked against the remaining bytes.
+//! The encoding of primitive types in metadata records, znode records, and the quorum's journal and messages.
+//! Every length is checked against the remaining bytes.
 //!
 //! | type | bytes |
 //! |---|---|

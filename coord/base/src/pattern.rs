@@ -1,8 +1,8 @@
 //! Regular expressions for topic subscriptions, transactional ids and other names.
 //!
-//! Kafka uses RE2J. Its syntax matches that of the `regex` crate except for `\Q…\E` quoting, which is
-//! translated, and constructs that are rare in such patterns (`&&`, `--` and `~~` inside brackets, `\C`).
-//! Both match in linear time.
+//! Kafka uses RE2J. Its syntax matches that of the `regex` crate except for `\Q…\E` quoting and ASCII-only
+//! classes such as `\w`, which are translated, and constructs that are rare in such patterns (`&&`, `--` and
+//! `~~` inside brackets, `\C`). Both match in linear time.
 
 use std::collections::BTreeSet;
 

@@ -14,9 +14,10 @@
 //! | [`offsets`] | committed offsets: commit, fetch, delete, expiry |
 //! | [`memory`] | memory sizes and pools |
 //! | `admission` | checks of requests against the limits |
+//! | `ids` | the generation of member ids |
 //! | `table` | the groups with their sizes |
 //! | [`queries`] | ListGroups, DescribeGroups, DeleteGroups |
-//! | [`timers`] | deadlines, ordered |
+//! | [`timers`] | the coordinator's kinds of timers |
 //!
 //! One [`GroupCoordinator`] owns all groups of one partition of `__consumer_offsets`. Its persistent state
 //! changes only in [`Coordinator::replay`](coord_base::coordinator::Coordinator::replay), both at run time

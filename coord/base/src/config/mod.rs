@@ -10,6 +10,7 @@
 //! - [`mod@format`]: the configs that require format version 2;
 //! - [`resource`]: the resource types that have configs;
 //! - [`throttle`]: replication throttles;
+//! - `validation`: the topic configs of schema validation;
 //! - [`resolve`]: the effective values of a topic's configs, with their sources;
 //! - `log_config`: the same values as storage's typed `LogConfig`.
 //!

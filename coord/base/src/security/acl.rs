@@ -10,7 +10,7 @@ use crate::error::CoordError;
 use crate::security::principal::{Principal, USER};
 use crate::security::subnet::Subnet;
 
-/// Rejects an entry that could never match, with Kafka's messages.
+/// Rejects an entry that could never match.
 ///
 /// # Errors
 /// INVALID_REQUEST.

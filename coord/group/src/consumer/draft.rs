@@ -1,7 +1,7 @@
 //! The working copy of a consumer group during a decision.
 //!
 //! A decision is a sequence of dependent steps: a member joins, the group epoch is bumped, the target
-//! assignment is computed, and the member is reconciled. The records of each step but the last are
+//! assignment is computed, and the member is reconciled. The records of each step but reconciliation are
 //! immediately replayed into a copy of the group, by the same code that replays them into the real group
 //! after the append. A decision without records makes no copy.
 
@@ -81,7 +81,7 @@ impl<'a> Draft<'a> {
         Draft { env, group_id, builder: GroupRecordBuilder { group_id }, group, records: Vec::new() }
     }
 
-    /// The group with the records so far applied, except that of `reconcile`, which is the last step.
+    /// The group with the records so far applied, except that of `reconcile`.
     pub(crate) fn group(&self) -> &ConsumerGroup {
         &self.group
     }
@@ -334,8 +334,8 @@ impl<'a> Draft<'a> {
             GroupError::new(ErrorCode::FENCED_MEMBER_EPOCH, message)
         })?;
         if next != member.current {
-            // This is the last step, so the record need not be replayed into the draft. That may avoid
-            // copying the group.
+            // No later step reads the current assignment, so the record need not be replayed into the draft.
+            // That may avoid copying the group.
             self.records.push(self.builder.current(member_id, &next));
         }
         Ok(next)

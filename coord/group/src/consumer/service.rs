@@ -315,7 +315,8 @@ impl GroupCoordinator {
         Ok((output, reply))
     }
 
-    /// Removes members. Downgrades the group if only classic members remain and the config allows it.
+    /// Removes members. Downgrades the group if they include its last consumer protocol member, classic
+    /// members remain, and the config allows it.
     pub(super) fn remove_consumer_members(&mut self, group_id: &str, member_ids: &[Rc<str>]) -> Output {
         let Ok(group) = self.consumer_group(group_id) else { return Output::default() };
         if member_ids.is_empty() {

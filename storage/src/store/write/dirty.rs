@@ -4,7 +4,7 @@ use crate::clock::MonotonicMs;
 use crate::store::read::cache::LogIndex;
 use std::collections::VecDeque;
 
-/// A log with changes that are only in the journal.
+/// A log with changes that are not checkpointed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct DirtyLog {
     pub index: LogIndex,
@@ -21,13 +21,13 @@ pub(crate) struct DirtyLog {
 pub(crate) struct DirtyLogs(VecDeque<DirtyLog>);
 
 impl DirtyLogs {
-    /// Adds a log that is not in the list.
+    /// Adds a log that is not in the queue.
     pub(crate) fn insert(&mut self, log: DirtyLog) {
         let position = self.0.partition_point(|other| other.from_commit <= log.from_commit);
         self.0.insert(position, log);
     }
 
-    /// Adds logs that are not in the list.
+    /// Adds logs that are not in the queue.
     pub(crate) fn insert_all(&mut self, logs: impl IntoIterator<Item = DirtyLog>) {
         self.0.extend(logs);
         self.0.make_contiguous().sort_by_key(|log| log.from_commit);

@@ -24,7 +24,7 @@ use crate::store::shared::{Shared, add};
 use futures::{StreamExt, stream};
 use std::rc::Rc;
 
-/// A round covers at least this many bytes per log that it has to sync.
+/// A round covers at least this many bytes per dirty log.
 const ROUND_BYTES_PER_LOG: usize = 256 << 10;
 /// The fill ratio of the append capacity ([`Shared::utilization`]) at which rounds start if more logs are
 /// dirty than fit in one round.
