@@ -12,8 +12,7 @@
 //! | [`journal`] | the ring of preallocated files that makes appends of all partitions durable |
 //! | [`retained`] | journal files that are kept instead of being copied, while the disk is saturated |
 //! | [`record_log`] | a small durable log of opaque records with snapshots |
-//! | [`partition`] | one partition's log: segments, indexes, producer state, epochs |
-//! | | its appends, reads, recovery, truncation and compaction |
+//! | [`partition`] | one partition's log: segments, indexes, producer state, epochs, recovery, compaction |
 //! | [`store`] | a shard's partitions and journal; tail cache, flusher, checkpoints, recovery, retention |
 //! | [`data_dir`] | lock and format of the data directory |
 //! | [`wake`] | wakeups between the tasks of one executor |

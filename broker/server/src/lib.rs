@@ -8,8 +8,8 @@
 //! - `control`: implements `ControlPlane`, through which the data plane calls this crate;
 //! - `task`: the order of a shard's startup and shutdown.
 //!
-//! Functions that other crates await return boxed futures, because an `async fn` is compiled into the crate
-//! that awaits it, along with all the engine code that it calls.
+//! Functions that other crates await return boxed futures, or are thin wrappers around one, because an
+//! `async fn` is compiled into the crate that awaits it, along with all the engine code that it calls.
 
 pub mod access;
 pub mod api;

@@ -48,7 +48,7 @@ pub enum Survival {
 pub enum SimOp {
     /// [`DiskFile::write_at`](super::DiskFile::write_at).
     Write,
-    /// [`DiskFile::sync_data`](super::DiskFile::sync_data).
+    /// [`DiskFile::sync_data`](super::DiskFile::sync_data) and `Disk::sync_all`.
     Sync,
     /// [`DiskFile::read_at`](super::DiskFile::read_at).
     Read,

@@ -47,8 +47,8 @@ pub(super) struct SealedCommit<F> {
 const LARGE_COMMIT_BYTES: usize = 32 << 10;
 /// A chunk is used until fewer bytes than this remain.
 const CHUNK_REMAINDER_BYTES_MIN: usize = 256 << 10;
-/// A commit up to this size is cached as a copy without its padding, and its buffer is reused immediately.
-/// Separate aligned buffers would touch several times as many new pages.
+/// Outside a chunk, a commit up to this size is cached as a copy without its padding, and its buffer is
+/// reused once written. Separate aligned buffers would touch several times as many new pages.
 const PACKED_COMMIT_BYTES_MAX: usize = 8 << 10;
 /// The size of each shared buffer that small commits are packed into.
 const PACK_BYTES: usize = 64 << 10;

@@ -7,7 +7,7 @@ use uuid::Uuid;
 /// When an append counts as durable.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Durability {
-    /// When it is written to the device; the sync follows in the background ([`super::Journal::sync_now`]). A
+    /// When it is written to the file; the sync follows in the background ([`super::Journal::sync_now`]). A
     /// power failure may lose it.
     Write,
     /// When it is synced.

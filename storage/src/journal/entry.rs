@@ -42,11 +42,11 @@ impl fmt::Display for FileSeq {
 pub enum EntryKind {
     /// A record batch; the payload is the batch as consumers receive it.
     Batch = 1,
-    /// The log was truncated to `base_offset`, its new end offset.
+    /// The log was truncated to `base_offset`, its new end offset. Never written; recovery rejects it.
     Truncate = 2,
     /// The log start offset moved to `base_offset`.
     LogStartOffset = 3,
-    /// The high watermark was `base_offset`.
+    /// The high watermark was `base_offset`. Replayed, but never written.
     HighWatermark = 4,
     /// The partition was deleted, which invalidates all of its earlier entries.
     PartitionDeleted = 5,

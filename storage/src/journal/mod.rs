@@ -15,7 +15,8 @@
 //! | file | subject |
 //! |---|---|
 //! | `handle` | [`Journal`]: add entries, wait, release |
-//! | `commit` | commit buffers |
+//! | `config`, `entry` | settings; entries, commits and events |
+//! | `commit`, `checksum` | commit buffers; payload checksums |
 //! | `writer` | the loops that write commits and keep files ready |
 //! | `pipeline` | when a second commit may be in flight |
 //! | `ring`, `maintenance` | the state of the files; creating and recycling them |

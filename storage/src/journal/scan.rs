@@ -125,7 +125,7 @@ struct CommitInfo {
     referenced_batches: Vec<(TopicIdPartition, Offset)>,
     /// The partitions that the commit deletes.
     deleted: Vec<TopicIdPartition>,
-    /// The partitions whose offset 0 the commit contains, references, or marks as the start of a gap.
+    /// The partitions for which the commit has a batch, a batch reference or a log start offset at offset 0.
     starts_at_zero: Vec<TopicIdPartition>,
 }
 

@@ -47,7 +47,7 @@ pub(crate) async fn handle(call: Call) -> DispatchOutcome {
     }
 }
 
-/// The controller's response, or `None` if the request was not delivered.
+/// The controller's response, or `None` if the request must not be forwarded or no controller responded.
 type ForwardResult = Result<Option<DispatchOutcome>, FatalRequestError>;
 
 async fn authorize_and_forward(call: &Call) -> ForwardResult {

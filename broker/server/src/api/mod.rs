@@ -3,7 +3,7 @@
 //!
 //! - `table`: the supported requests with their versions, handlers and required ACLs; clients see this list;
 //! - `dispatch`: routes a request to its handler; `forward`: requests that the active controller handles;
-//! - `internal_requests`, `operator`, `operator_links`: requests from this node and from any node's console;
+//! - `internal_requests`, `operator`, `operator_links`: requests without a client connection;
 //! - `topics`, `coordinators`, `groups`, `share`, `transactions`, `config`, `security`, `cluster`, `repair`,
 //!   `remote`, `schemas`, `telemetry`: the handlers.
 

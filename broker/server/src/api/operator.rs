@@ -1,5 +1,5 @@
-//! Requests without a client connection: the node's internal requests, and requests from the web console of
-//! any node. They are authorized and forwarded like client requests.
+//! Requests without a client connection: those that this node issues, for itself or on behalf of a client,
+//! and those from the HTTP layer of any node. They are authorized and forwarded like client requests.
 
 use std::rc::Rc;
 use std::sync::Arc;

@@ -14,7 +14,7 @@ pub struct Replication {
     pub replicas: Replicas<DirectDisk>,
     /// The links from leaders that this shard has accepted.
     pub(crate) inbound: InboundLinks<Link>,
-    /// Leaders that Metadata responses leave out.
+    /// Leaders whose partitions Metadata responses report as having no leader.
     pub(super) lost_leaders: LostLeaders,
 }
 

@@ -95,7 +95,7 @@ pub struct Shard {
     pub znode_relays: Relays,
     /// Requests to other nodes for transactions, consumer lag, share groups, tiered storage and schemas.
     pub inter_broker_rpc: RpcClient,
-    /// Operator requests that are forwarded to other nodes.
+    /// Kafka, metrics and security requests to other nodes; see `peers`.
     pub console_rpc: RpcClient,
     /// The quota usage of clients.
     pub quotas: ClientQuotas,
@@ -138,8 +138,8 @@ impl Shard {
         Rc::clone(&self.live_config.borrow())
     }
 
-    /// Stops the broker after a fatal error, such as a failed fsync. Nothing is flushed: data that is not yet
-    /// durable was never acknowledged.
+    /// Stops the broker after a fatal error, such as a failed fsync. Nothing is flushed: acknowledged data
+    /// has already been written.
     pub fn fail(&self, reason: impl std::fmt::Display) {
         broker_log::error!(shard = self.id.0, %reason, "fatal error; stopping the broker");
         // If the main thread has exited, the process is already terminating.

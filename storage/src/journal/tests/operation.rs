@@ -14,7 +14,7 @@ fn model() -> SharedModel {
 }
 
 #[test]
-fn a_lone_small_entry_is_one_block_on_disk_and_in_memory() {
+fn a_commit_of_one_small_entry_takes_one_block_and_has_a_packed_copy() {
     let (disk, model) = (SimDisk::new(1), model());
     let shared = model.clone();
     with_journal(&disk, config(), &model, |journal, _| async move {

@@ -108,8 +108,8 @@ fn require_stored_owners(call: &Call, name: &str) -> Result<(), ResourceError> {
     Err((ErrorCode::CLUSTER_AUTHORIZATION_FAILED, text))
 }
 
-/// Authorizes an edit that sets no new dead-letter topic, but may change `COPY_RECORDS` or `RECORD_TTL`. These
-/// can copy more data with the permissions of the owner, or of whoever sets the topic later.
+/// Authorizes an edit that sets no new dead-letter topic, but may change `COPY_RECORDS` or `RECORD_TTL`.
+/// These can copy more data with the permissions of the owner, or of whoever sets the topic later.
 fn authorize_copying(
     call: &Call,
     group: &str,

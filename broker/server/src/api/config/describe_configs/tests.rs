@@ -1,4 +1,4 @@
-//! Tests of DescribeConfigs responses, encoded and decoded in each version.
+//! Tests of DescribeConfigs responses, encoded and decoded in each version that reports config sources.
 
 use broker_config::testing::set_dynamic_config;
 use coord::config::ConfigType;
