@@ -24,7 +24,7 @@ pub struct InvalidReplacement(String);
 pub fn compile(pattern: &str) -> Result<Regex, regex::Error> {
     match pattern.strip_prefix("(?U)") {
         // This flag selects Unicode classes, which are the default of the `regex` crate.
-        Some(unicode) => Regex::new(unicode),
+        Some(unicode) => Regex::new(&replace_escapes(unicode, translate_literal)),
         None => Regex::new(&translate(pattern)),
     }
 }
@@ -46,32 +46,47 @@ pub fn is_ambiguous(text: &str) -> bool {
 
 /// Replaces `\Q…\E` with escapes, and defines `\w`, `\d`, `\s` and the POSIX classes over ASCII.
 pub fn translate(pattern: &str) -> String {
+    replace_escapes(pattern, translate_escape)
+}
+
+fn replace_escapes(pattern: &str, replace: fn(&str) -> (String, &str)) -> String {
     let (mut translated, mut rest) = (String::with_capacity(pattern.len()), pattern);
     while let Some(index) = rest.find('\\') {
-        let (escape, after) = translate_escape(&rest[index..]);
+        let (escape, after) = replace(&rest[index..]);
         translated.extend([&rest[..index], &escape]);
         rest = after;
     }
     translated + rest
 }
 
+fn split_escape(text: &str) -> (&str, &str) {
+    text.split_at(text.chars().take(2).map(char::len_utf8).sum())
+}
+
+/// Like [`translate_escape`], but leaves character classes unchanged.
+fn translate_literal(text: &str) -> (String, &str) {
+    match split_escape(text) {
+        (r"\Q", rest) => {
+            let (quoted, rest) = rest.split_once(r"\E").unwrap_or((rest, ""));
+            (regex::escape(quoted), rest)
+        }
+        // The `regex` crate would take these for word boundaries.
+        (escape @ (r"\<" | r"\>"), rest) => (escape[1..].to_owned(), rest),
+        (escape, rest) => (escape.to_owned(), rest),
+    }
+}
+
 /// Returns the translation of the escape sequence at the start of `text`, and the remaining text.
 fn translate_escape(text: &str) -> (String, &str) {
-    let (escape, rest) = text.split_at(text.chars().take(2).map(char::len_utf8).sum());
+    let (escape, rest) = split_escape(text);
     let (class, rest) = match escape {
-        r"\Q" => {
-            let (quoted, rest) = rest.split_once(r"\E").unwrap_or((rest, ""));
-            return (regex::escape(quoted), rest);
-        }
         r"\w" | r"\W" => ("word", rest),
         r"\d" => return ("[0-9]".to_owned(), rest),
         r"\D" => return ("[^0-9]".to_owned(), rest),
         r"\s" => return (r"[\t-\r\x20]".to_owned(), rest),
         r"\S" => return (r"[^\t-\r\x20]".to_owned(), rest),
         r"\p" | r"\P" if let Some(found) = split_posix_class(rest) => found,
-        // The `regex` crate would take these for word boundaries.
-        r"\<" | r"\>" => return (escape[1..].to_owned(), rest),
-        _ => return (escape.to_owned(), rest),
+        _ => return translate_literal(text),
     };
     let negation = if escape.ends_with(char::is_uppercase) { "^" } else { "" };
     (format!("[[:{negation}{}:]]", class.to_lowercase()), rest)
@@ -136,6 +151,7 @@ mod tests {
             (r"[\w-.]+", "a_1-b.c", "a,b"),
             (r"\w+", "Jose", "José"),
             (r"(?U)\w+", "José", "a b"),
+            (r"(?U)\<\w\Q.\E\>", "<é.>", "<éx>"),
             (r"\S+[\s-.]", "a ", "a\u{a0}"),
             (r"\d\D", "1a", "\u{661}a"),
             (r"\p{Alnum}+\P{Alnum}", "a1.", "é1."),
