@@ -21,7 +21,7 @@ use crate::net::socket;
 
 /// The size of the receive buffer that small frames share. It fits a 64 KiB batch, typical of busy producers,
 /// and its header.
-const RECEIVE_BYTES: usize = 96 << 10;
+pub(super) const RECEIVE_BYTES: usize = 96 << 10;
 /// A frame of at least this size takes ownership of the receive buffer if that holds nothing else. Smaller
 /// frames are copied, so that they do not pin the buffer.
 const BUFFER_HANDOFF_BYTES_MIN: usize = RECEIVE_BYTES / 3;
