@@ -5,10 +5,10 @@
 //! read:
 //!
 //! ```text
-//! TMP/broker-neighbours-USER/PORT/secret     the cluster secret
-//! TMP/broker-neighbours-USER/PORT/members    one line per member, in join order: ID@HOST:PORT [voter]
-//! TMP/broker-neighbours-USER/PORT/node-ID    the member's data directory; locked while it runs
-//! TMP/broker-neighbours-USER/PORT/chroot/PATH.d/…   the same files for a cluster with a chroot
+//! TMP/broker-neighbours-UID/PORT/secret     the cluster secret
+//! TMP/broker-neighbours-UID/PORT/members    one line per member, in join order: ID@HOST:PORT [voter]
+//! TMP/broker-neighbours-UID/PORT/node-ID    the member's data directory; locked while it runs
+//! TMP/broker-neighbours-UID/PORT/chroot/PATH.d/…   the same files for a cluster with a chroot
 //! ```
 //!
 //! The files are stale once no member is running or still has its data. Release 0.2.0 ignored the chroot, so

@@ -138,7 +138,7 @@ impl ShardPlacement {
                 cores = allowed.len(),
                 shards = count,
                 quota = cpus,
-                enough_memory_for = shards_max,
+                shards_max,
                 "running fewer shards than cores because of the CPU quota, available memory or volume size; set --cores to override"
             );
         }
@@ -152,8 +152,8 @@ mod tests {
 
     #[test]
     fn a_cpu_quota_or_low_memory_yields_fewer_unpinned_shards() {
-        let shards = |cpus, memory| {
-            let shards = ShardPlacement::automatic((0..64).collect(), cpus, memory);
+        let shards = |cpus, shards_max| {
+            let shards = ShardPlacement::automatic((0..64).collect(), cpus, shards_max);
             (shards.cores.len(), shards.are_pinned)
         };
         assert_eq!(shards(None, 1000), (64, true));

@@ -119,7 +119,7 @@ pub fn run(
         schema_registry_address: registry.as_ref().map(|socket| socket.address),
         http_proxy_address: proxy.as_ref().map(|socket| socket.address),
         zookeeper_address: zookeeper.as_ref().map_or_else(OnceLock::new, |sockets| sockets.address.into()),
-        has_local_peers: membership.is_some(),
+        is_in_local_cluster: membership.is_some(),
         chroot_registry: membership.as_ref().and_then(LocalCluster::chroot_registry),
         cluster,
         event_loop: io.event_loop,

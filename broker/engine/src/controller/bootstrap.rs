@@ -31,7 +31,7 @@ pub(super) async fn find_cluster<H: ControllerHost>(
     }
     let config = shard.controller_config();
     if config.voters == [shard.broker_id()]
-        && !config.has_local_peers
+        && !config.is_in_local_cluster
         && let Some(peer) = shard.wait_for_inbound_peer().await
     {
         return Err(Error::Other(format!(
@@ -88,7 +88,7 @@ pub(super) async fn check_members<H: ControllerHost>(
         return Ok(());
     }
     // An automatically formed local cluster starts with one voter and adds the others itself.
-    if configured == [me] && !shard.controller_config().has_local_peers {
+    if configured == [me] && !shard.controller_config().is_in_local_cluster {
         return Err(Error::Other(format!(
             "the data directory {} belongs to a metadata quorum of node {}, but controller_quorum_voters lists {}: a \
              quorum formed without this node's metadata would be a different cluster; start with the voters of the \

@@ -54,7 +54,7 @@ pub struct ControllerConfig {
     /// The ids in `controller_quorum_voters`, in the configured order.
     pub voters: Vec<BrokerId>,
     /// Whether the node forms a cluster with other brokers that it discovered on its machine.
-    pub has_local_peers: bool,
+    pub is_in_local_cluster: bool,
     /// `controller_quorum_election_timeout_ms`
     pub election_timeout: Duration,
     /// `broker_heartbeat_interval_ms`
@@ -112,7 +112,7 @@ impl ControllerConfig {
             has_secret: config.cluster_secret_file.is_some(),
             rack: config.broker_rack.clone(),
             voters: config.controller_quorum_voters.0.iter().map(|voter| BrokerId(voter.id)).collect(),
-            has_local_peers: info.has_local_peers,
+            is_in_local_cluster: info.has_local_peers,
             election_timeout: Duration::from_millis(config.controller_quorum_election_timeout_ms.into()),
             heartbeat_interval: Duration::from_millis(config.broker_heartbeat_interval_ms.into()),
             session_timeout: Duration::from_millis(config.broker_session_timeout_ms.into()),

@@ -60,8 +60,8 @@ pub struct BrokerInfo {
     pub http_proxy_address: Option<SocketAddr>,
     /// The address for ZooKeeper clients, if enabled.
     pub zookeeper_address: OnceLock<SocketAddr>,
-    /// Whether this broker has formed a cluster automatically with other brokers on this machine.
-    pub has_local_peers: bool,
+    /// Whether this broker is in an automatically formed cluster on this machine, even as its only member.
+    pub is_in_local_cluster: bool,
     /// The directory in which local clusters that share a ZooKeeper port find each other.
     pub chroot_registry: Option<PathBuf>,
     /// The token that the admin port requires, if configured.

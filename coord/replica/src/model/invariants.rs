@@ -1,4 +1,4 @@
-//! The invariants that are checked after every step.
+//! The safety invariants and the final convergence check.
 
 use std::collections::BTreeMap;
 

@@ -75,7 +75,7 @@ proptest! {
 }
 
 #[test]
-fn the_search_for_spellings_follows_changes_and_stays_in_its_context() {
+fn equivalent_schema_candidates_reflect_updates_and_exclude_other_contexts() {
     let json = |text: &str| Schema { format: Format::Json, text: text.to_owned(), ..Schema::default() };
     let register = |state: &mut State, subject, text| {
         let (_, records) = state.register(subject, &json(text), RequestedIdAndVersion::default()).unwrap();
@@ -120,7 +120,7 @@ fn ids_jump_ahead_once_after_a_restore() {
 }
 
 #[test]
-fn each_topic_leaves_a_quarter_of_the_capacity_to_the_next() {
+fn a_topic_may_use_three_quarters_of_the_remaining_capacity() {
     const CAPACITY: usize = 1 << 20;
     let (mut state, mut number) = (State::default(), 0);
     let mut fill = |subject: &str| loop {

@@ -6,8 +6,8 @@
 //! - [`groups`], [`classic`], `queues`: requests of group members;
 //! - [`transactions`]: requests of transactional producers.
 //!
-//! A process can access only its own disks. All input arrives through [`Process::handle`], and all output
-//! leaves as an [`Action`].
+//! A process can access only its own disks and the shared bucket. Messages and timers arrive through
+//! [`Process::handle`], and messages leave as an [`Action`].
 
 mod admin;
 mod classic;

@@ -99,7 +99,7 @@ pub(super) fn controller_config(
         }),
         rack: None,
         voters,
-        has_local_peers: false,
+        is_in_local_cluster: false,
         election_timeout: settings::ELECTION_TIMEOUT,
         heartbeat_interval: settings::HEARTBEAT_INTERVAL,
         session_timeout: settings::SESSION_TIMEOUT,
