@@ -27,7 +27,7 @@ pub(super) struct Health {
     pub last_failure: RefCell<Option<(MonotonicMs, String)>>,
     /// Shard 0 only: the timestamp of the newest complete restore point, and when it was first observed.
     pub newest_point: Cell<Option<(Option<i64>, MonotonicMs)>>,
-    /// Shard 0 only: the reason why there is no recent restore point.
+    /// Shard 0 only: set if a restore point is overdue, or `remote_tier_all_topics` cannot take effect yet.
     backup_error: RefCell<Option<String>>,
 }
 

@@ -1,4 +1,4 @@
-//! Writes an object of any size in parts, within a memory budget.
+//! Writes an object, in parts if it is large, within a memory budget.
 
 use broker_runtime::budget::{Budget, Permit, charged};
 use bytes::Bytes;

@@ -118,7 +118,7 @@ pub(super) async fn check_catalog<H: RemoteHost>(
         existing.filter(|existing| existing.tiering_epoch >= tiering_epoch || is_unopened(existing));
     let last_unclean_epoch =
         host.partition_state(&log.id()).ok_or(TieringError::Outdated)?.last_unclean_epoch;
-    let is_suspect = writer.has_lost_tail()
+    let is_suspect = writer.is_incomplete_sole_replica()
         || match &existing {
             None => {
                 log.local_start_offset() > Offset::ZERO || log.is_unverified() || log.manifest().is_some()
@@ -167,7 +167,7 @@ struct ManifestRebuilder<'a, H: RemoteHost> {
 
 impl<'a, H: RemoteHost> ManifestRebuilder<'a, H> {
     fn new(host: &'a Rc<H>, writer: &'a ManifestWriter<H::Disk>, manifest: Manifest) -> Self {
-        let may_have_lost_tail = writer.log.is_unverified() || writer.has_lost_tail();
+        let may_have_lost_tail = writer.log.is_unverified() || writer.is_incomplete_sole_replica();
         ManifestRebuilder { host, writer, generation: manifest.generation, manifest, may_have_lost_tail }
     }
 

@@ -7,7 +7,7 @@
 //! | any other unlisted chunks | by `log rebuild` |
 //! | none | `log repair` accepts the loss |
 //!
-//! A replaced object never becomes garbage. It is deleted through the [quarantine](super::quarantine).
+//! A replaced chunk never becomes garbage. It is deleted through the [quarantine](super::quarantine).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -34,7 +34,7 @@ pub struct RebuildPlan {
     pub available: BTreeMap<u64, Vec<Range<Offset>>>,
     /// The generations used, in order of preference.
     pub chosen: Vec<u64>,
-    /// The offsets that no chosen generation can supply.
+    /// The offsets that are still missing. In a dry run, those that no chosen generation can supply.
     pub missing: Vec<Range<Offset>>,
 }
 

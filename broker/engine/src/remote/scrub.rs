@@ -39,7 +39,7 @@ const ALL_OFFSETS: Range<Offset> = Offset::ZERO..Offset(i64::MAX);
 pub(super) struct DamageState {
     /// The damage that the last check could not repair.
     pub damage: RefCell<Vec<RemoteDamage>>,
-    /// The error of the last check, if it failed.
+    /// The last bucket, log or batch error of a background check. Cleared when a check succeeds.
     pub failure: RefCell<Option<String>>,
     /// The suspect chunks, with the offsets to reread. The footer is always read.
     suspects: RefCell<BTreeMap<ObjectId, Range<Offset>>>,
@@ -50,7 +50,7 @@ pub(super) struct DamageState {
     check_lock: Mutex<()>,
 }
 
-/// The result of a check. Holds the locks that keep it valid.
+/// The result of a check. Holds `check_lock`, and also `edit_lock` if the check found damage.
 pub(super) struct CheckResult<'a> {
     pub manifest: Rc<Manifest>,
     pub inventory: Inventory,

@@ -25,7 +25,8 @@ use crate::replication::RateLimiter;
 
 const LOGGER: &str = "broker::remote";
 
-/// The maximum number of partitions that use the bucket concurrently, excluding consumer reads.
+/// The maximum number of concurrent transfers for uploads, retention, and verification before local records
+/// are deleted. Consumer reads, compaction, the scrub, repairs and backups do not count.
 const TRANSFERS_MAX: usize = 8;
 /// The maximum number of catalog commands in flight.
 const COMMANDS_MAX: usize = 256;

@@ -18,8 +18,8 @@ use crate::invariants::invariant;
 /// The number of consecutive failures that go unreported, because they are expected during a failover or
 /// startup. Bucket errors and divergence are always reported.
 const TOLERATED_FAILURES: u32 = 10;
-/// How long such failures go unreported, whatever their number. A change to any log of the shard triggers a
-/// retry, so there can be many in one tick.
+/// How long such failures go unreported, whatever their number. A change to any tiered log of the shard
+/// triggers a retry, so there can be many in one tick.
 const TOLERATED_TICKS: i64 = 10;
 
 /// Starts tiered storage. The shard's logs must be open, with their leadership applied.

@@ -32,7 +32,7 @@ pub(super) struct ManifestWriter<D: Disk> {
     pub flushes: RefCell<BTreeMap<u64, (Offset, MonotonicMs)>>,
     /// Whether the log's manifest matches the catalog's. Cleared on failure.
     pub is_open: Cell<bool>,
-    /// Whether tiering is disabled and the manifest's removal is complete.
+    /// Whether `remove` has finished since tiering was disabled. It may have kept the manifest.
     pub is_removed: Cell<bool>,
     /// The earliest time of the next leader task. `NEVER` while one is running.
     pub resume_at_ms: Cell<MonotonicMs>,
@@ -82,7 +82,7 @@ impl<D: Disk> ManifestWriter<D> {
     }
 
     /// Returns whether the log may have lost its newest records and has no other replica.
-    pub(crate) fn has_lost_tail(&self) -> bool {
+    pub(crate) fn is_incomplete_sole_replica(&self) -> bool {
         self.log.damage().is_incomplete && !self.log.is_replicated()
     }
 
@@ -146,7 +146,7 @@ impl<D: Disk> ManifestWriter<D> {
         if self.log.is_unverified() {
             self.reconcile(host, &manifest).await?;
         }
-        if self.has_lost_tail() && self.log.offsets().log_end_offset < manifest.end {
+        if self.is_incomplete_sole_replica() && self.log.offsets().log_end_offset < manifest.end {
             // The only replica has lost its tail. The log stays marked incomplete, but regains the records in
             // the bucket.
             host.store().restart_with(&self.log.id(), manifest.end, &Seed::at_end_of(&manifest)).await?;
@@ -222,7 +222,7 @@ impl<D: Disk> ManifestWriter<D> {
         self.log.manifest().filter(|_| self.is_open.get()).ok_or(TieringError::Outdated)
     }
 
-    /// Forces the next command to reopen the manifest with a new writer number, which orphans objects that
+    /// Forces the next commit to reopen the manifest with a new writer number, which orphans objects that
     /// were uploaded but not added to the manifest.
     pub(crate) async fn invalidate(&self) {
         let _lock = self.command_lock.lock().await;
