@@ -27,8 +27,8 @@ pub struct DataDirs {
     pub ids: LogDirs,
     /// The paths of the offline directories.
     pub offline: Vec<PathBuf>,
-    /// Whether only the primary directory was restored from a backup, so that other directories may have
-    /// partitions that its metadata lacks.
+    /// Whether the primary directory was restored from a backup and is older than another directory, which
+    /// may therefore have partitions that the metadata lacks.
     pub is_primary_outdated: bool,
     primary: PathBuf,
     extras: Vec<ExtraDir>,

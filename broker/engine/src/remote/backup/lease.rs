@@ -81,7 +81,8 @@ pub(in crate::remote) async fn run<H: RemoteHost>(host: Rc<H>) {
     }
 }
 
-/// Returns the cluster's lease epochs and restore points. Fails unless the cluster is the current owner.
+/// Returns the cluster's lease epochs, and the restore points of all owners of the backup. Fails unless the
+/// cluster is the current owner.
 pub(super) async fn check<H: RemoteHost>(
     host: &Rc<H>,
     backup: &Backup,
@@ -158,7 +159,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_cluster_is_current_only_with_the_published_epoch_or_its_successor() {
+    fn a_published_epoch_diverges_unless_it_is_the_known_one_or_has_fewer_renewals() {
         let first = next_epoch(0, u64::MAX);
         let (low, high) = (next_epoch(first, 0), next_epoch(first, u64::MAX));
         assert!(first < low && low < high);

@@ -14,7 +14,7 @@ use crate::remote::RemoteHost;
 /// An operator's criteria for selecting a restore point.
 #[derive(Debug, Clone)]
 pub struct Selector {
-    /// The backup id. Required if the bucket has several backups.
+    /// The backup id. Required if several backups have restore points, unless `cluster` identifies one.
     pub backup: Option<u64>,
     /// The name or owner id of a cluster. Required if several clusters have written points concurrently.
     pub cluster: Option<String>,

@@ -23,7 +23,8 @@ use crate::remote::{RemoteHost, scrub};
 const CONCURRENT_LISTINGS_MAX: usize = 32;
 /// The number of partitions that are read concurrently.
 const CONCURRENT_READS_MAX: usize = 4;
-/// The maximum number of findings per verification, which limits the size of the response.
+/// The number of findings at which a verification drops further ones, to limit the size of the response. Lost
+/// packs are always reported.
 const FINDINGS_MAX: usize = 10_000;
 /// The maximum interval between pack scrubs. Packs are replaced within hours, so a daily scrub would miss
 /// them.
@@ -54,7 +55,7 @@ impl Finding {
 #[derive(Debug, Clone)]
 pub struct Verification {
     pub point: ChosenPoint,
-    /// The damage found, truncated to `FINDINGS_MAX` entries.
+    /// The damage found, truncated as described at `FINDINGS_MAX`.
     pub findings: Vec<Finding>,
 }
 
