@@ -2,8 +2,8 @@
 //! `readded_replica`). `storage` keeps it as a `Stash`.
 //!
 //! The former log is kept until the new copy reaches its end offset, and is restored if an unclean election
-//! makes the replica leader before then. It is only a fallback, so a failure to save, restore or delete it
-//! never stops replication.
+//! makes the replica leader before then. It is only a fallback, so replication continues if it cannot be
+//! saved, loaded or deleted. A restore that has begun to replace the log fails like any other truncation.
 
 use std::rc::Rc;
 
@@ -31,7 +31,8 @@ pub(super) async fn save<D: Disk>(hosted: &HostedReplica<D>, leader_start: Offse
     }
 }
 
-/// Deletes the former log once the copy has reached its end offset, or needs its disk space.
+/// Deletes the former log once the copy has reached its end offset, or the store rejects appends, typically
+/// because disk space is low.
 pub(super) async fn discard_if_obsolete<H: Host>(host: &H, hosted: &HostedReplica<H::Disk>) {
     let Some(former) = hosted.log.stash() else { return };
     if hosted.log.offsets().durable_end_offset >= former.end || host.store().writable().is_err() {

@@ -136,8 +136,8 @@ impl<D: Disk> HostedReplica<D> {
         self.replica.borrow().matches_leader(epoch, end)
     }
 
-    /// Returns the target offset of a truncation that is not yet applied on disk. Beyond it, the state
-    /// machine and the stored log disagree.
+    /// Returns the state machine's durable end offset while a truncation is not yet applied on disk. It is at
+    /// most the truncation's target. Beyond it, the state machine and the stored log may disagree.
     pub fn pending_truncation(&self) -> Option<Offset> {
         let replica = self.replica.borrow();
         (replica.log().generation() != self.generation.get()).then(|| replica.log().durable_end())

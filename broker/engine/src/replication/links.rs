@@ -77,8 +77,8 @@ async fn receive_replies<H: LinkedHost>(host: &Rc<H>, outbox: &Outbox, link: &H:
             Err(error) => return error,
         };
         match message::decode_replies(frame) {
-            Ok(Replies { stored_bytes, replies }) => {
-                outbox.on_credit(stored_bytes);
+            Ok(Replies { credit_bytes, replies }) => {
+                outbox.on_credit(credit_bytes);
                 replicas::on_replies(host, link.peer(), &replies);
             }
             Err(error) => return LinkError::ProtocolViolation(error.to_string()),
@@ -90,7 +90,7 @@ async fn receive_replies<H: LinkedHost>(host: &Rc<H>, outbox: &Outbox, link: &H:
 pub struct InboundLink<L> {
     link: Rc<L>,
     replies: RefCell<Vec<PartitionReply>>,
-    stored_bytes: Cell<u64>,
+    credit_bytes: Cell<u64>,
     /// The flow control credit at which a frame is sent even without replies. Smaller amounts are piggybacked
     /// on the next commit's replies.
     credit_threshold_bytes: u64,
@@ -106,12 +106,12 @@ impl<L: ReplicaLink> InboundLink<L> {
     }
 
     fn add_credit(&self, bytes: u64) {
-        self.stored_bytes.set(self.stored_bytes.get() + bytes);
+        self.credit_bytes.set(self.credit_bytes.get() + bytes);
         self.wake_if_pending();
     }
 
     fn has_pending(&self) -> bool {
-        self.stored_bytes.get() >= self.credit_threshold_bytes || !self.replies.borrow().is_empty()
+        self.credit_bytes.get() >= self.credit_threshold_bytes || !self.replies.borrow().is_empty()
     }
 
     fn wake_if_pending(&self) {
@@ -134,7 +134,7 @@ impl<L: ReplicaLink> InboundLink<L> {
             let mut replies = self.replies.take();
             let rest = replies.split_off(replies.len().min(message::max_replies(self.link.limits().peer)));
             self.replies.borrow_mut().splice(0..0, rest);
-            let replies = Replies { stored_bytes: self.stored_bytes.take(), replies };
+            let replies = Replies { credit_bytes: self.credit_bytes.take(), replies };
             if let Err(error) = self.link.send(vec![message::encode_replies(&replies)]).await {
                 return error;
             }
@@ -149,7 +149,7 @@ pub async fn serve_leader<H: LinkedHost>(host: Rc<H>, link: Rc<H::Link>, link_nu
     let inbound = Rc::new(InboundLink {
         link: Rc::clone(&link),
         replies: RefCell::default(),
-        stored_bytes: Cell::new(0),
+        credit_bytes: Cell::new(0),
         // A small fraction of the flow control window.
         credit_threshold_bytes: host.replicas().sizes.in_flight_bytes as u64 / 16,
         signal: WakeSignal::new(),

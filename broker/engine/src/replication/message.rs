@@ -9,15 +9,15 @@
 //!            only for tiered topics, which need format version 2
 //! header     topic id 16 | partition i32 | leader epoch i32 | round u32 | previous end i64
 //!            | previous epoch i32 | high watermark i64
-//!            | log start i64 | log end i64 | first offset for consumers i64 | bytes of batches u32
-//! replies    kind u8 (= 2) | stored bytes u64 | partitions u32
+//!            | log start i64 | log end i64 | consumer start i64 | bytes of batches u32
+//! replies    kind u8 (= 2) | credit bytes u64 | partitions u32
 //!            | for each: topic id 16 | partition i32 | broker epoch i64 | leader epoch i32 | body
 //! body       1 | durable end i64
 //!            2 | has round u8 | round u32 | epoch i32 | end i64
 //!            3
 //!            4 | log start i64
 //! ```
-//! Integers are big-endian. "Stored bytes" is flow control credit: the size of the appends frames that the
+//! Integers are big-endian. "Credit bytes" is flow control credit: the size of the appends frames that the
 //! follower has processed since its last replies frame.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
@@ -36,7 +36,7 @@ const APPENDS_HEADER_BYTES: usize = 5;
 pub(crate) const PARTITION_HEADER_BYTES: usize = 16 + 4 + 4 + 4 + 8 + 4 + 8 * 4 + 4;
 /// The size of a seed's header: partition index (4) and length (4).
 pub(crate) const SEED_HEADER_BYTES: usize = 8;
-/// The size of a replies frame's header: kind (1), stored bytes (8) and partition count (4).
+/// The size of a replies frame's header: kind (1), credit bytes (8) and partition count (4).
 const REPLIES_HEADER_BYTES: usize = 13;
 const REPLY_BYTES_MIN: usize = 16 + 4 + 8 + 4 + 1;
 const REPLY_BYTES_MAX: usize = REPLY_BYTES_MIN + 17;
@@ -56,7 +56,7 @@ pub(crate) struct MalformedFrame(pub &'static str);
 pub struct PartitionAppends {
     pub id: TopicIdPartition,
     pub append: Append,
-    /// The first offset that consumers may read from the leader. May be in the middle of a batch.
+    /// The first offset that consumers may read from the leader's local log. May be in the middle of a batch.
     pub consumer_start_offset: Offset,
     /// Complete record batches, concatenated.
     pub batches: Bytes,
@@ -76,7 +76,7 @@ pub struct PartitionReply {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Replies {
     /// Flow control credit: the bytes of appends frames processed since the last replies frame.
-    pub stored_bytes: u64,
+    pub credit_bytes: u64,
     /// The replies, in the order in which they were produced.
     pub replies: Vec<PartitionReply>,
 }
@@ -205,7 +205,7 @@ pub(crate) fn max_replies(frame_bytes: usize) -> usize {
 pub(crate) fn encode_replies(replies: &Replies) -> Bytes {
     let mut out = BytesMut::with_capacity(REPLIES_HEADER_BYTES + replies.replies.len() * REPLY_BYTES_MAX);
     out.put_u8(KIND_REPLIES);
-    out.put_u64(replies.stored_bytes);
+    out.put_u64(replies.credit_bytes);
     out.put_u32(u32::try_from(replies.replies.len()).expect("fewer than 2^32 partitions"));
     for PartitionReply { id, reply } in &replies.replies {
         put_id(&mut out, id);
@@ -238,7 +238,7 @@ pub(crate) fn decode_replies(mut frame: Bytes) -> Result<Replies, MalformedFrame
     if frame.try_get_u8().map_err(truncated)? != KIND_REPLIES {
         return Err(MalformedFrame("expected replies"));
     }
-    let stored_bytes = frame.try_get_u64().map_err(truncated)?;
+    let credit_bytes = frame.try_get_u64().map_err(truncated)?;
     let count = frame.try_get_u32().map_err(truncated)? as usize;
     if count > frame.len() / REPLY_BYTES_MIN {
         return Err(MalformedFrame("truncated"));
@@ -268,7 +268,7 @@ pub(crate) fn decode_replies(mut frame: Bytes) -> Result<Replies, MalformedFrame
         replies.push(PartitionReply { id, reply: Reply { broker_epoch, leader_epoch, body } });
     }
     match frame.is_empty() {
-        true => Ok(Replies { stored_bytes, replies }),
+        true => Ok(Replies { credit_bytes, replies }),
         false => Err(MalformedFrame("trailing bytes after the replies")),
     }
 }
@@ -329,7 +329,7 @@ mod tests {
         ];
         let reply = |body| Reply { broker_epoch: 12, leader_epoch: LeaderEpoch(3), body };
         let replies = bodies.map(|body| PartitionReply { id: id(4), reply: reply(body) });
-        Replies { stored_bytes: 1 << 33, replies: replies.to_vec() }
+        Replies { credit_bytes: 1 << 33, replies: replies.to_vec() }
     }
 
     #[test]
@@ -349,7 +349,7 @@ mod tests {
         let longest = replies().replies[1];
         for frame_bytes in [100, 1_000, 2_048] {
             let replies = vec![longest; max_replies(frame_bytes)];
-            let frame = encode_replies(&Replies { stored_bytes: 0, replies });
+            let frame = encode_replies(&Replies { credit_bytes: 0, replies });
             assert!(frame.len() <= frame_bytes && frame.len() + REPLY_BYTES_MAX > frame_bytes);
         }
         assert_eq!(max_replies(0), 1);

@@ -1,4 +1,4 @@
-//! Replication metrics, under the Prometheus names of Kafka's metrics.
+//! Replication metrics, under the Prometheus names of Kafka's metrics where Kafka has an equivalent.
 //!
 //! There is no per-partition state: lags are computed on each scrape, and only the maximum is reported.
 

@@ -18,11 +18,11 @@
 //! - [`metrics`]: counters and lag gauges.
 //!
 //! A leader's shard opens one link to each node that follows any of its partitions, and those partitions
-//! share the link. A frame carries all data that is ready, as slices of the cache. The cost is proportional
-//! to the bytes sent: an idle partition costs nothing and has no timer. The follower's node dispatches each
-//! partition of a frame to the owning shard, which appends to its journal and reports the durable end offsets
-//! once per commit. The bytes in flight to a follower are bounded, and the follower returns credit as it
-//! processes frames.
+//! share the link. A frame carries the data that is ready, up to a size limit, as slices of the cache. The
+//! cost is proportional to the bytes sent: an idle partition costs nothing and has no timer. The follower's
+//! node dispatches each partition of a frame to the owning shard, which appends to its journal and reports
+//! the durable end offsets once per commit. The bytes in flight to a follower are bounded, and the follower
+//! returns credit as it processes frames.
 //!
 //! If a follower temporarily cannot store a message, it closes the link, and the leader resends everything in
 //! flight on the next one. While only reserved disk space is left, the link stays up for internal topics and

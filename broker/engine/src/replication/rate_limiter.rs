@@ -5,10 +5,10 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use storage::MonotonicMs;
 
-/// The minimum read size, enough for a batch or two.
+/// The lower bound of `read_bytes_max`, enough for a batch or two.
 const READ_BYTES_MIN: usize = 4 << 10;
 
-/// A token bucket whose burst is 100 ms of its rate, or one read. Clones share the bucket, even across
+/// A token bucket whose burst is 100 ms of its rate plus one read. Clones share the bucket, even across
 /// shards.
 #[derive(Debug, Clone, Default)]
 pub struct RateLimiter(Arc<Mutex<TokenBucket>>);

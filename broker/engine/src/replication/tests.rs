@@ -456,7 +456,7 @@ impl Cluster {
         if self.links[&(route.leader, from)] != route.link {
             return;
         }
-        let frame = encode_replies(&Replies { stored_bytes: 0, replies });
+        let frame = encode_replies(&Replies { credit_bytes: 0, replies });
         if let Some(process) = &mut self.nodes[route.leader.0 as usize].process {
             replicas::on_replies(&process.host, from, &decode_replies(frame).unwrap().replies);
             process.run(is_slow);
@@ -699,7 +699,7 @@ fn batches_are_committed_and_replicated_to_all_nodes() {
 }
 
 #[test]
-fn a_restarted_follower_catches_up_from_segments_with_a_rate_limit_set() {
+fn a_restarted_follower_catches_up_from_segments() {
     let mut cluster = Cluster::new(2, "1");
     cluster.catch_up_bytes_per_second = 100_000;
     // The rate applies only to processes that start after this point.

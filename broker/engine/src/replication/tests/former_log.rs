@@ -62,7 +62,7 @@ fn elect_uncleanly(cluster: &mut Cluster) {
 }
 
 #[test]
-fn the_former_log_is_restored_whenever_the_power_fails() {
+fn the_former_log_is_restored_despite_a_power_failure_at_any_point() {
     for operations in 1.. {
         let (mut cluster, former) = cluster_during_copy();
         elect_uncleanly(&mut cluster);
@@ -148,7 +148,7 @@ fn records_that_an_older_release_has_written_since_the_election_are_kept() {
     assert_eq!((log_end(&cluster, ADDED), log(&cluster, ADDED).stash()), (end, None));
 }
 
-/// Elects `OTHER`, which has the first `BATCHES` batches, uncleanly while `ADDED` is down.
+/// Elects `OTHER` uncleanly while `ADDED` is down.
 fn elect_the_other_uncleanly(cluster: &mut Cluster) {
     cluster.crash(ADDED, Survival::Everything, 1);
     cluster.start(OTHER);
@@ -168,7 +168,7 @@ fn the_former_log_outlasts_the_unclean_election_of_another_replica() {
 }
 
 #[test]
-fn the_former_log_is_deleted_before_the_copy_joins_the_isr_of_a_shorter_log() {
+fn the_former_log_is_deleted_before_the_copy_joins_the_isr_of_a_leader_with_a_shorter_log() {
     let (mut cluster, _) = cluster_during_copy();
     let id = cluster.id(0);
     cluster.start(OTHER);
