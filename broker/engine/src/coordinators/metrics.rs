@@ -12,7 +12,7 @@ use crate::replication::Host;
 /// The counters of one kind of coordinator on one shard.
 #[derive(Debug, Default)]
 pub struct CoordinatorMetrics {
-    /// Decisions that could not be appended.
+    /// Rejected appends. One decision may cause several.
     pub rejected_appends: Counter,
     /// Load attempts, including failed ones.
     pub loads: Counter,

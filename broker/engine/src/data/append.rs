@@ -66,7 +66,7 @@ impl AppendOptions {
 pub struct AppendSuccess {
     /// Offset of the first record.
     pub base_offset: i64,
-    /// The broker's time on the batch in ms; -1 if the producer's timestamps were kept.
+    /// The batch's LogAppendTime timestamp, in ms; -1 if the producer's timestamps were kept.
     pub log_append_time_ms: i64,
     /// First offset of the log.
     pub log_start_offset: i64,

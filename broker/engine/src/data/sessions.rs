@@ -105,7 +105,7 @@ impl FetchPlan {
 /// Limits of a shard's session cache.
 #[derive(Debug, Clone, Copy)]
 pub struct SessionLimits {
-    /// The maximum number of sessions (`max.incremental.fetch.session.cache.slots`).
+    /// The maximum number of sessions: the shard's share of `max.incremental.fetch.session.cache.slots`.
     pub slots: usize,
     /// The maximum number of cached partitions across all sessions.
     pub partitions: usize,
@@ -535,7 +535,7 @@ mod tests {
     }
 
     #[test]
-    fn wrong_epochs_unknown_ids_and_mixed_topic_names_are_rejected() {
+    fn wrong_epochs_unknown_ids_and_a_switch_from_topic_ids_to_names_are_rejected() {
         let mut sessions = FetchSessions::new(LIMITS, 0, 1);
         let id = open(&mut sessions, 1, 0);
         let code = |r: Result<FetchPlan, ErrorCode>| r.unwrap_err();

@@ -23,8 +23,8 @@ use super::host::LogsHost;
 const LOGGER: &str = "broker::data::compaction";
 
 /// The broker-wide I/O rate of compaction while producers are active, unless a rate is configured. Segments
-/// are read twice, so this compacts over 100 MB of them per second. On a disk that is several times faster,
-/// it barely affects producers.
+/// are read twice and the retained records are written once, so this compacts about 80 to 125 MB of segments
+/// per second. On a disk that is several times faster, it barely affects producers.
 const BUSY_BYTES_PER_SECOND: f64 = 250e6;
 /// Producers count as active for this long after the last batch. Shards report their batch counts once per
 /// second.

@@ -1,8 +1,9 @@
 //! Applies metadata changes to a shard.
 //!
-//! Logs are created before their topic enters the image, and removed after it has left, so a partition in the
-//! image always has its log. Records are applied one by one, so a topic that is deleted and recreated in one
-//! batch has its old data removed first. Other tasks may see the image between two records of one decision.
+//! Logs are created before their topic enters the image, and removed after it has left, so a partition that
+//! the image assigns to the shard always has its log. Records are applied one by one, so a topic that is
+//! deleted and recreated in one batch has its old data removed first. Other tasks may see the image between
+//! two records of one decision.
 
 use std::rc::Rc;
 

@@ -131,8 +131,8 @@ pub fn topic_statuses<H: MetadataHost>(host: &Rc<H>) -> Rc<dyn Fn(TopicIdPartiti
     Rc::new(move |id| host.upgrade().map_or(TopicStatus::Unknown, |host| status(&host, id)))
 }
 
-/// Whether the metadata accounts for a partition's data. Absence from the image proves nothing: the quorum
-/// may have lost entries.
+/// The status of a partition in the metadata, which determines whether its data may be deleted. Absence from
+/// the image proves nothing: the quorum may have lost entries.
 fn status<H: MetadataHost>(host: &Rc<H>, id: TopicIdPartition) -> TopicStatus {
     let image = host.image();
     let is_tiered = || image.topic_by_id(id.topic_id).is_some_and(|topic| topic.is_tiered());

@@ -11,6 +11,7 @@ pub enum ControllerError {
     #[error(transparent)]
     Rejected(#[from] CoordError),
     /// A fatal error, such as a failure of the metadata log or a shard's disk. The broker is about to stop.
+    /// Also returned, without stopping the broker, if a controller request or response cannot be encoded.
     #[error("fatal metadata error: {0}")]
     Failed(String),
     /// This node is not the active controller, or none has responded in time. The command may or may not take

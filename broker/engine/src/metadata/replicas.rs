@@ -20,7 +20,7 @@ const LOGGER: &str = "broker::shard::replication";
 /// The origin of a partition state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Source {
-    /// A single record, so the shard has seen all earlier states.
+    /// A single record, or a refresh from the current image, so the shard has seen all earlier states.
     Record,
     /// Like `Record`, for a record that changes the partition itself.
     PartitionChange,
@@ -168,8 +168,8 @@ fn update_partition<H: MetadataHost>(
         log.set_high_watermark_mode(HighWatermarkMode::Replicated);
         return replicas.remove(&id);
     }
-    // The replica restores or deletes a quarantined log before it leads, so even an unreplicated partition
-    // runs a replica while it has such a log.
+    // The replica restores or deletes the stashed copy of its former log before it leads, so even an
+    // unreplicated partition runs a replica while it has such a copy.
     if !is_replicated(partition_image) && log.stash().is_none() {
         replicas.remove(&id);
         log.set_high_watermark_mode(HighWatermarkMode::FollowsDurableEnd);
