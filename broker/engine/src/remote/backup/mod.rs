@@ -7,9 +7,10 @@
 //! | `round`: creates and expires restore points | `cuts`: records end offsets; `packer`: uploads packs |
 //! | `restore`: takes ownership and restores metadata | `fill`: restores logs |
 //! | `lease`: renews the backup lease; `takeover`: transfers ownership | |
-//! | `points`: selects a restore point; `verify`: verifies it | |
 //! | `topic`: restores one topic; `tail`: converts packs to chunks | `tail`: aborts open transactions |
 //! | `clone`: creates a clone | `clone`: uploads the source's tail |
+//!
+//! On any broker, `points` lists and selects restore points, and `verify` verifies them.
 
 mod clone;
 mod cuts;
