@@ -3,7 +3,7 @@
 //!
 //! Disk buffers stay in the cache for seconds or hours, while requests live for milliseconds. On a shared
 //! heap under full load, the resulting fragmentation wastes a third of the process's memory. A mapped buffer
-//! returns to the system as soon as it is freed.
+//! can be returned to the system as soon as it is freed.
 //!
 //! A few freed mappings are cached for reuse, because the pages of a new mapping must be faulted in and
 //! zeroed. For cold reads, which allocate one buffer per read and free it after the send, these faults cost
@@ -83,9 +83,9 @@ pub(crate) fn release_cached_mappings() {
 
 /// Grows the thread's heap in large steps.
 ///
-/// malloc extends it only by the requested size, which costs one system call per small commit until the tail
-/// cache is full. Periodically allocating a large block and freeing it untouched leaves space for hundreds of
-/// commits.
+/// malloc extends it only by the requested size, which costs one system call per small journal commit until
+/// the tail cache is full. Periodically allocating a large block and freeing it untouched leaves space for
+/// the buffers of hundreds of commits.
 fn grow_heap_ahead(bytes: usize) {
     const STEP_BYTES: usize = 1 << 20;
     thread_local! {

@@ -3,8 +3,8 @@
 //! A long computation on a shard delays the shard's other tasks until it yields. On a SCHED_IDLE thread, it
 //! runs only while no shard needs the core.
 //!
-//! If the cores are never idle, such a thread starves. After a job has received almost no CPU time, later
-//! jobs therefore run for a while on a fallback thread with nice 10, which gets about a tenth of a core.
+//! If the cores are never idle, such a thread starves. After a job has starved, later jobs therefore run for
+//! a while on a fallback thread with nice 10, which gets about a tenth of a core.
 
 use std::future::Future;
 use std::io;

@@ -4,8 +4,8 @@
 //! - `executor`: one pinned executor per shard; `launch`: starts executors reliably; `watchdog`, `interrupt`:
 //!   wake an executor that parks with work pending;
 //! - `reactor`: a shard's event loop, ring and timers; `task`: spawn, sleep and timeout;
-//! - `tcp`, `disk`: sockets and files on that ring; `probe`, `uring`: checks of the disk and the kernel at
-//!   startup;
+//! - `tcp`, `disk`: sockets and files on that ring; `probe`: disables polled disk I/O; `uring`: checks at
+//!   startup that io_uring is available;
 //! - `mesh`: calls between shards; `inbox`: wakeups between them; `placement`: shard ids;
 //! - `background`: long computations on idle-priority threads;
 //! - `allocator`, `small_blocks`, `memory`: memory allocation; `budget`: a shard's memory for requests in

@@ -51,8 +51,9 @@ pub fn check_file_size(journal_file_bytes: u64) -> Result<(), FileSizeLimitTooLo
     }
 }
 
-/// Threads needed per process and per shard. A shard has its executor thread, and either glommio's blocking
-/// thread and the startup watchdog, or three I/O threads.
+/// Threads to check for, per process and per shard. A shard has its executor thread, plus glommio's blocking
+/// thread and the startup watchdog on io_uring, or at least three I/O threads on epoll. The I/O threads of
+/// buffered I/O on io_uring are not counted.
 const THREADS_PER_PROCESS: usize = 8;
 const THREADS_PER_SHARD: usize = 4;
 

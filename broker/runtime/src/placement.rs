@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-/// The zero-based index of a shard. There is one shard per core in `--cores`.
+/// The zero-based index of a shard. By default, there is one shard per core.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct ShardId(pub usize);
 

@@ -1,8 +1,8 @@
 //! A per-thread cache of small allocations in front of malloc.
 //!
-//! A commit completes dozens of requests together. malloc caches only seven blocks per size, coalesces the
-//! others, and must split them again for the next requests. That costs a tenth of the time of a small
-//! request.
+//! A journal commit completes dozens of requests together. malloc caches only seven blocks per size,
+//! coalesces the others, and must split them again for the next requests. That costs a tenth of the time of a
+//! small request.
 
 use std::alloc::Layout;
 use std::cell::Cell;

@@ -1,5 +1,6 @@
 //! Tests of the workarounds for hazards in glommio and the shard's ring. Whether a hazard occurs depends on
-//! timing and the file system, so only the workarounds are asserted. The hazards are printed (`--nocapture`).
+//! timing and the file system, so only the workarounds are asserted. Some tests print whether the hazard
+//! occurred (`--nocapture`).
 
 use std::cell::Cell;
 use std::io::{ErrorKind, Read, Write};
@@ -149,7 +150,7 @@ fn the_probe_disables_polled_io() {
     assert!(!workaround.expect("an executor").join().expect("a clean exit"));
 }
 
-/// Runs a test on epoll, and with the rings of older and current kernels; returns the last outcome.
+/// Runs a test on epoll, and on io_uring without and with `defer_taskrun`; returns the last outcome.
 fn on_executor<F: Future<Output: Send> + 'static>(
     test: impl FnOnce() -> F + Clone + Send + 'static,
 ) -> F::Output {
@@ -224,8 +225,8 @@ fn an_executor_waits_for_abandoned_blocking_operations_before_it_exits() {
 
 #[test]
 fn one_poll_of_the_ring_reaps_all_completions() {
-    // Hazard: the submission queue holds fewer operations, and the kernel posts only some completions per
-    // call.
+    // Hazard: the submission queue holds fewer than `SOCKETS` operations, and the kernel posts only some
+    // completions per call.
     const SOCKETS: usize = 300;
     on_executor(|| async {
         let done = Rc::new(Cell::new(0));

@@ -47,7 +47,7 @@ pub struct ProgressSignal {
 #[derive(Debug)]
 pub struct InFlight {
     signal: Arc<ProgressSignal>,
-    /// Makes the type `!Sync`, because updates of the count must not be concurrent.
+    /// Makes the type `!Sync`.
     _not_sync: PhantomData<Cell<()>>,
 }
 
@@ -109,7 +109,7 @@ impl ProgressSignal {
         self.in_flight() > 0 || self.inbox.is_raised()
     }
 
-    /// The number of times that the shard has responded to a ping or wakeup.
+    /// The number of times that the shard has responded to a ping or wakeup, plus one for the start of `run`.
     pub fn pongs(&self) -> u64 {
         self.pongs.load(Ordering::Relaxed)
     }
@@ -130,7 +130,7 @@ impl ProgressSignal {
     }
 
     /// The number of times that the shard made progress right after the watchdog woke it: an upper bound on
-    /// glommio's lost wakeups.
+    /// the lost wakeups that the watchdog has recovered from.
     pub fn watchdog_rescues(&self) -> u64 {
         self.rescues.load(Ordering::Relaxed)
     }

@@ -1,4 +1,5 @@
-//! The event loop of a shard: each iteration runs the ready tasks, then enters the kernel once.
+//! The event loop of a shard: each iteration runs the ready tasks, then polls for I/O, normally with one
+//! system call.
 //!
 //! Each time glommio's own loop sleeps and wakes, it makes about ten system calls, sets two timers and
 //! interrupts the process's other cores (membarrier). All of a shard's tasks therefore run inside one glommio

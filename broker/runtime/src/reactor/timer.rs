@@ -39,8 +39,8 @@ impl Timers {
     }
 }
 
-/// A future that completes after a duration, but never before the shard has polled its ring. A zero duration
-/// thus lets other tasks process new I/O events.
+/// A future that completes after a duration. The event loop polls its ring between checks of the timers, so a
+/// zero duration lets other tasks process new I/O events.
 pub struct Timer {
     event_loop: Rc<EventLoop>,
     key: Key,
