@@ -107,7 +107,7 @@ fn tiering_rules(shard: &impl DataHost) -> coord::metadata::decide::TieringRules
     }
 }
 
-/// Creates or validates topics. Returns one result per name.
+/// Creates or validates topics. Returns one result per distinct name.
 pub async fn create_topics<H: ControllerHost + DataHost>(
     shard: &Rc<H>,
     topics: Vec<NewTopic>,
@@ -222,7 +222,7 @@ pub async fn auto_create<H: ControllerHost + DataHost>(
     failures
 }
 
-/// Deletes topics. Returns one result per selector.
+/// Deletes topics. Returns one result per distinct selector.
 pub async fn delete_topics<H: ControllerHost>(
     shard: &Rc<H>,
     selectors: Vec<TopicSelector>,
@@ -230,7 +230,7 @@ pub async fn delete_topics<H: ControllerHost>(
     submit(shard, move |image, _| Ok(decide_delete_topics(image, &selectors))).await
 }
 
-/// Adds partitions to topics, or only validates the request. Returns one result per topic.
+/// Adds partitions to topics, or only validates the request. Returns one result per distinct topic.
 pub async fn create_partitions<H: ControllerHost>(
     shard: &Rc<H>,
     commands: Vec<CreatePartitions>,

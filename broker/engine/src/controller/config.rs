@@ -53,7 +53,7 @@ pub struct ControllerConfig {
     pub rack: Option<String>,
     /// The ids in `controller_quorum_voters`, in the configured order.
     pub voters: Vec<BrokerId>,
-    /// Whether the node forms a cluster with other brokers that it discovered on its machine.
+    /// Whether the node is in an automatically formed cluster on its machine, even as its only member.
     pub is_in_local_cluster: bool,
     /// `controller_quorum_election_timeout_ms`
     pub election_timeout: Duration,
@@ -73,7 +73,7 @@ pub struct ControllerConfig {
     pub token_expiry_interval: Option<Duration>,
     /// The users to create in a cluster that has none.
     pub bootstrap_users: Vec<UserLine>,
-    /// The maximum size of the entries in one quorum message.
+    /// The maximum size of the entries in one quorum message. A larger entry is sent alone.
     pub message_bytes_max: u64,
     /// The minimum size of `metadata.log` for a snapshot. The log must also have doubled since the last
     /// snapshot.
@@ -112,7 +112,7 @@ impl ControllerConfig {
             has_secret: config.cluster_secret_file.is_some(),
             rack: config.broker_rack.clone(),
             voters: config.controller_quorum_voters.0.iter().map(|voter| BrokerId(voter.id)).collect(),
-            is_in_local_cluster: info.has_local_peers,
+            is_in_local_cluster: info.is_in_local_cluster,
             election_timeout: Duration::from_millis(config.controller_quorum_election_timeout_ms.into()),
             heartbeat_interval: Duration::from_millis(config.broker_heartbeat_interval_ms.into()),
             session_timeout: Duration::from_millis(config.broker_session_timeout_ms.into()),

@@ -23,7 +23,7 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 const PROBE_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Tells all shards which brokers are unreachable while heartbeats have gone unanswered for at least a
-/// session timeout. By then, any active controller has fenced this broker. Runs until shutdown.
+/// session timeout. By then, the active controller may have fenced this broker. Runs until shutdown.
 pub(super) async fn monitor<H: ControllerHost>(shard: Rc<H>) {
     let session_ms = millis(shard.controller_config().session_timeout);
     let mut reported = BTreeSet::new();

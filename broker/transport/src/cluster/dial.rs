@@ -56,7 +56,8 @@ impl Backoff {
         self.failures = 0;
     }
 
-    /// Whether exactly one attempt has failed since the last success. Callers log only that failure.
+    /// Whether exactly one attempt has failed since the last success. Callers log only that failure at info
+    /// level.
     pub fn is_first_failure(&self) -> bool {
         self.failures == 1
     }

@@ -16,7 +16,7 @@ pub enum LinkError {
     Io(#[from] io::Error),
     #[error("timed out waiting for the peer")]
     TimedOut,
-    /// The peer does not have the secret, or is not a node.
+    /// The peer's proof is invalid, or the acceptor closed the connection instead of sending its own.
     #[error("authentication failed: the peer did not prove that it has the same cluster secret")]
     AuthenticationFailed,
     /// This node requires TLS, and the peer connected without it.

@@ -27,7 +27,8 @@ const CONTROL_EXTRA_BYTES: usize = 1 << 10;
 /// The replication and repair frame limit of a peer that advertises none, as a multiple of the maximum
 /// request size.
 const REPLICATION_MULTIPLIER: usize = 2;
-/// The quorum frame limit of a peer that advertises none. It also bounds metadata snapshots.
+/// The quorum frame limit of a peer that advertises none. It also bounds the metadata snapshots that are
+/// sent to such a peer.
 const QUORUM_BYTES_MAX: usize = 512 << 20;
 
 /// The maximum payload size at each end of a link, in bytes.

@@ -40,8 +40,9 @@ pub struct Link {
     stream: RefCell<TcpStream>,
     /// `None` without encryption.
     tls: Option<RefCell<LinkTls>>,
-    /// Ciphertext that has not been sent yet, and the size of its plaintext.
+    /// The unsent rest of the last encrypted chunk.
     encrypted_outgoing: RefCell<SendQueue>,
+    /// The plaintext size of that whole chunk, or 0 once it has been sent.
     unsent_chunk_plaintext_bytes: Cell<usize>,
     is_closed: Cell<bool>,
     /// Held by the task that writes to the socket.

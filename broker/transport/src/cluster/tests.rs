@@ -154,8 +154,8 @@ fn assert_frames_arrive(tls: ClusterTls) {
     on_executor(move |signal| async move {
         let (first, second) = link_pair_with_tls(tls, &signal).await;
         assert_eq!((first.peer(), second.peer()), (BrokerId(2), BrokerId(1)));
-        let filling = super::link::RECEIVE_BYTES - super::frame::HEADER_BYTES;
-        let sizes = [0, 1, 100, filling, filling + 1, 300 << 10, 3, 2 * REQUEST_BYTES_MAX, 7];
+        let exact_fit = super::link::RECEIVE_BYTES - super::frame::HEADER_BYTES;
+        let sizes = [0, 1, 100, exact_fit, exact_fit + 1, 300 << 10, 3, 2 * REQUEST_BYTES_MAX, 7];
         let send_all = |link: Rc<Link>| async move {
             for size in sizes {
                 let payload = pattern(size);

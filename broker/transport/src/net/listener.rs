@@ -35,7 +35,8 @@ pub struct Listeners {
     reservation: PortReservation,
 }
 
-/// Keeps other processes from binding a port until it is dropped, even while no shard listens.
+/// Keeps other brokers, and programs that do not set SO_REUSEPORT, from binding a port until it is dropped,
+/// even while no shard listens.
 #[derive(Debug)]
 pub struct PortReservation(#[expect(dead_code, reason = "held only to keep the socket open")] Socket);
 
@@ -44,7 +45,7 @@ pub fn bind(address: &HostPort, shards: usize) -> io::Result<Listeners> {
     bind_first(&resolve(address)?, shards, BIND_TIMEOUT)
 }
 
-/// Like [`bind`], but does not wait for a port that is in use. For optional listeners.
+/// Like [`bind`], but does not wait for a port that is in use. For ports that were not configured explicitly.
 pub fn try_bind(address: &HostPort, shards: usize) -> io::Result<Listeners> {
     bind_first(&resolve(address)?, shards, Duration::ZERO)
 }
@@ -94,8 +95,8 @@ fn retry_while_in_use<T>(
 
 /// Binds the shards' sockets and ensures that no other process shares the port.
 ///
-/// The shards use SO_REUSEPORT, which would admit any process of the same user. Two extra sockets detect and
-/// exclude such processes:
+/// The shards use SO_REUSEPORT, which would admit any process of the same user. Two extra sockets detect such
+/// processes and exclude other brokers:
 ///
 /// - A probe with only SO_REUSEADDR fails to bind if the port has a listener or a reservation, but ignores
 ///   the TIME_WAIT connections of an earlier process.

@@ -2,7 +2,7 @@
 //! lookup has a thread of its own: it delays neither disk work nor other names.
 //!
 //! Concurrent requests for one name share a lookup. Names come from the settings and from the nodes'
-//! registrations, never from clients, so there is at most one thread for each node.
+//! registrations, never from clients, so there is at most one thread for each of their addresses.
 
 use std::collections::BTreeMap;
 use std::io;

@@ -43,7 +43,7 @@ impl Rng {
         (self.0 >> 33) as usize % limit
     }
 
-    /// Returns a length that is tiny, up to about one TLS record, or up to two encryption chunks.
+    /// Returns a length that is tiny, up to about one TLS record, or up to about two encryption chunks.
     fn length(&mut self) -> usize {
         let limit = [40, 17_000, 140_000][self.below(3)];
         self.below(limit)
