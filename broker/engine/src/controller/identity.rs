@@ -61,9 +61,9 @@ fn write_identity<H: ControllerHost>(shard: &Rc<H>, identity: &Identity) -> Resu
     shard.write_identity(identity).map_err(|source| Error::DataDir { path: data_dir.clone(), source })
 }
 
-/// Fails if there is no cluster secret and `found` differs from the configured cluster id, because only that
-/// id keeps a new node out of the wrong cluster. With a secret, a mismatch is tolerated: an earlier release
-/// may have ignored the configured id.
+/// Fails if voters are configured without a cluster secret and `found` differs from the configured cluster
+/// id, because only that id keeps a new node out of the wrong cluster. Otherwise a mismatch is tolerated: an
+/// earlier release may have ignored the configured id.
 pub(super) fn check_cluster_to_join<H: ControllerHost>(
     shard: &Rc<H>,
     found: uuid::Uuid,

@@ -53,10 +53,10 @@ pub(crate) struct Journal<D: Disk> {
 /// Why the journal cannot be opened.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum OpenError {
-    /// A checksum does not match.
+    /// A checksum or the file's framing is invalid.
     #[error("{0}")]
     Corrupt(String),
-    /// The disk has failed, or a newer release wrote the file.
+    /// The disk has failed, a newer release wrote the file, or its records cannot be decoded or replayed.
     #[error(transparent)]
     Other(#[from] ControllerError),
 }
@@ -65,7 +65,7 @@ pub(crate) enum OpenError {
 pub(crate) struct OpenedJournal<D: Disk> {
     pub journal: Journal<D>,
     pub recovered: RecoveredState,
-    /// Whether the journal was empty or missing, because the node or its disk is new.
+    /// Whether the journal was empty or missing: the node or its disk is new, or the file was lost.
     pub is_new: bool,
 }
 

@@ -47,7 +47,8 @@ const UNFENCE_TIMEOUT: Duration = Duration::from_secs(5);
 pub struct Membership {
     incarnation_id: Cell<Uuid>,
     broker_epoch: Cell<i64>,
-    /// When the last heartbeat that got a response was sent.
+    /// The start of the current session timeout: when the broker registered, began to send heartbeats, or
+    /// sent the last one that got a response.
     last_contact_ms: Cell<MonotonicMs>,
     /// Whether the broker has requested a controlled shutdown.
     wants_shutdown: Cell<bool>,
@@ -79,14 +80,14 @@ impl Membership {
         self.incarnation_id.get()
     }
 
-    /// When the last heartbeat that got a response was sent.
+    /// When this broker last had contact with the active controller.
     pub(super) fn last_contact_ms(&self) -> MonotonicMs {
         self.last_contact_ms.get()
     }
 }
 
 /// Registers this broker, retrying indefinitely. `is_new` means that its disk has no usable data from earlier
-/// runs. Returns the index of the registration's entry.
+/// runs. Returns a log index at or after the registration's entry.
 pub(super) async fn register<H: ControllerHost>(shard: &Rc<H>, mut is_new: bool) -> u64 {
     if is_new {
         rejoin::mark_logs_stale(&**shard);
@@ -259,7 +260,7 @@ pub(super) async fn heartbeat_loop<H: ControllerHost>(shard: Rc<H>) {
                 broker_log::warn!(error = error.name(), "the active controller rejected a heartbeat")
             }
             // Not logged here: `controlled_shutdown` warns if the shutdown is not approved, and after it
-            // returns, this node no longer participates in the quorum.
+            // returns, this node no longer needs its session.
             Err(_) if shard.metadata().membership.wants_shutdown.get() || shard.is_closing() => {}
             Err(error) => broker_log::warn!(%error, "cannot send a heartbeat to the active controller"),
         }
@@ -342,7 +343,7 @@ pub async fn controlled_shutdown<H: ControllerHost>(shard: &Rc<H>, timeout: Dura
             if quorum.leadership().leader.is_some() {
                 leader_seen_ms = shard.now_ms();
             } else if shard.now_ms() - leader_seen_ms > 3 * millis(config.election_timeout) {
-                // The other nodes are down, so none can take over.
+                // The quorum cannot elect a leader, so no controller can move the partition leaders.
                 break;
             }
         }

@@ -21,8 +21,8 @@
 //! - `health`: the cluster's problems as the active controller sees them;
 //! - `metrics`: gauges of the quorum and the cluster.
 //!
-//! A standalone node is a quorum of one: it elects itself at startup, has no links, ticks or heartbeats, and
-//! commits an entry as soon as its own journal has it.
+//! A standalone node is a quorum of one: it elects itself at startup, has no links, periodic ticks or
+//! heartbeats, and commits an entry as soon as its own journal has it.
 
 mod active;
 mod apply;

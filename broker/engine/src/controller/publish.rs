@@ -39,7 +39,7 @@ pub(crate) async fn image_to_all_shards<H: ControllerHost>(
     shard.mesh().call_all(apply).await.into_iter().collect()
 }
 
-/// Broadcasts every change of the quorum leader to all shards.
+/// Broadcasts the latest quorum leader and term to all shards whenever they change.
 pub(crate) async fn broadcast_leadership<H: ControllerHost>(shard: Rc<H>, quorum: Rc<Quorum<H>>) {
     loop {
         let current = quorum.leadership();

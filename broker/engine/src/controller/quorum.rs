@@ -378,7 +378,7 @@ impl<H: ControllerHost> Quorum<H> {
         let output = self.node.borrow_mut().output();
         for persist in output.persist {
             self.submitted.set(persist.number);
-            // The receiver is dropped only at shutdown.
+            // The receiver is dropped only at shutdown, or after a journal failure, which stops the node.
             let _ = self.journal.send(persist);
         }
         for message in output.messages {

@@ -148,8 +148,6 @@ impl<'a, H: ControllerHost> NodeRequest<'a, H> {
             false => {
                 self.ensure_member(is_new).await?;
                 let command = registration(&request);
-                // A process that registers with the broker's existing data directory holds that directory's
-                // lock, so the previous process has exited.
                 let is_voter = self.is_one_of_several_voters()?;
                 let registered = self.controller.commit_with_view(move |view| {
                     let is_continuation = view.image.broker(command.id).and_then(|existing| {
@@ -169,6 +167,8 @@ impl<'a, H: ControllerHost> NodeRequest<'a, H> {
                         // The broker records the restore, and then registers again as new.
                         return Ok(Decision::unchanged(Err(ErrorCode::INVALID_REGISTRATION)));
                     }
+                    // A broker that is not new holds the lock of its existing data directory, so its previous
+                    // process has exited.
                     let mut decision = register_cluster_broker(view, command, is_intact, !is_new)?;
                     // The directory's records go last, because the broker epoch is the offset of the
                     // decision's first record.

@@ -195,8 +195,8 @@ async fn rebalance_leaders<H: ControllerHost>(shard: Rc<H>, term: u64, interval:
     }
 }
 
-/// Adds replicas to internal topics as brokers join, and warns once about each one that is configured with
-/// replication factor 1 in a cluster of several brokers.
+/// Adds replicas to internal topics as brokers join, and warns once per term about each one that is
+/// configured with replication factor 1 in a cluster of several brokers.
 async fn add_internal_topic_replicas<H: ControllerHost>(shard: Rc<H>, term: u64) {
     let targets = &shard.controller_config().internal_topics;
     let mut unreplicated: Vec<_> = targets.iter().filter(|topic| topic.replication_factor == 1).collect();

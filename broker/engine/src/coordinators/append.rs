@@ -28,8 +28,8 @@ const RECORD_OVERHEAD_BYTES: usize = 32;
 /// Appends one batch, as part of `transaction` if there is one, and returns how many records it holds: all of
 /// them, unless they may be split. The batch is not durable yet.
 ///
-/// Errors are mapped as in Kafka's `CoordinatorOperationExceptionHelper`, except that a storage failure is
-/// COORDINATOR_NOT_AVAILABLE instead of NOT_COORDINATOR, and an unknown partition is NOT_COORDINATOR.
+/// Errors are mapped as in Kafka's `CoordinatorOperationExceptionHelper`, except that an unknown partition is
+/// NOT_COORDINATOR, and a storage failure or an error that Kafka passes through is COORDINATOR_NOT_AVAILABLE.
 pub(crate) fn append<H: CoordinatorHost<C>, C: Coordinator>(
     host: &Rc<H>,
     partition: &Partition<H, C>,

@@ -12,7 +12,7 @@ use super::{append, messages};
 use crate::data::append_queue::AppendQueue;
 use crate::data::leader_log::Appended;
 
-/// The maximum number of append attempts per decision. The coordinator may respond to a rejected append with
+/// The maximum number of rejected appends per output. The coordinator may respond to a rejected append with
 /// new records, which may be rejected too.
 const APPEND_ATTEMPTS_MAX: usize = 3;
 

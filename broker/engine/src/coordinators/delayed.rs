@@ -1,5 +1,5 @@
-//! Requests whose reply comes from a later decision: JoinGroup waits for all members, and SyncGroup for the
-//! leader's assignment.
+//! Requests whose reply comes from a later decision. For example, JoinGroup waits for all members, SyncGroup
+//! for the leader's assignment, and a transactional request for the previous transaction to complete.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;

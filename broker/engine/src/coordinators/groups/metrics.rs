@@ -9,7 +9,7 @@ use coord::group::memory::Pool;
 use super::Groups;
 use crate::replication::Host;
 
-/// All pairs of group type and group state.
+/// The pairs of group type and group state that an existing group can have.
 const GROUP_STATES: [(&str, &str); 15] = [
     ("classic", "empty"),
     ("classic", "preparingrebalance"),
