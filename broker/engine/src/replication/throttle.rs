@@ -2,8 +2,8 @@
 //!
 //! Leaders enforce both the leader rate and the follower rate, because a follower that throttled itself would
 //! stall all partitions on the link. A broker's rate is split evenly among the senders: a leader rate among
-//! the leader's shards, and a follower rate first among its leaders and then among their shards. The rate is
-//! thus never exceeded, but is underused if a sender has less to send.
+//! the leader's shards, and a follower rate first among its leaders and then among their shards. The shares
+//! add up to the rate, which is thus underused if a sender has less to send.
 
 use std::collections::BTreeSet;
 

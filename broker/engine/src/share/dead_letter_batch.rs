@@ -1,7 +1,7 @@
 //! Builds a batch of dead letters from the batches of their source partition.
 //!
-//! A dead letter is an ordinary committed record, so it is written only for a committed source record.
-//! Records of aborted transactions are skipped, and a record of an open transaction ends the batch.
+//! A dead letter is an ordinary committed record, so only committed source records are copied. Records of
+//! aborted transactions are skipped, and a record of an open transaction ends the batch.
 
 use std::ops::Range;
 

@@ -1,5 +1,5 @@
-//! Copies a share partition's undeliverable records to the group's dead-letter topic (KIP-1191). A record is
-//! archived only once its copy is durable.
+//! Copies a share partition's undeliverable records to the group's dead-letter topic (KIP-1191). A record
+//! that needs a copy is archived only once the copy is durable.
 
 use std::ops::Range;
 use std::rc::Rc;

@@ -282,7 +282,7 @@ mod tests {
     }
 
     #[test]
-    fn transient_errors_are_retriable_and_others_reject_the_batch() {
+    fn transient_errors_are_retriable_and_fencing_rejects_the_batch() {
         assert_eq!(verdict(ErrorCode::NONE), Ok(()));
         assert_eq!(verdict(ErrorCode::INVALID_TXN_STATE), Err(AdmissionError::NotInTransaction));
         let fenced = AdmissionError::Rejected(ErrorCode::INVALID_PRODUCER_EPOCH);

@@ -80,7 +80,7 @@ fn append_one<H: TransactionHost>(
                 ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER,
                 format!("Producer {} sent sequence {sequence}, expected {lowest}.", producer.id),
             ),
-            // This is the only error that all clients simply retry.
+            // All clients simply retry this error, unlike the coordinator's errors.
             Err(AdmissionError::Retriable) => AppendFailure::new(ErrorCode::NOT_ENOUGH_REPLICAS),
             Err(AdmissionError::NotInTransaction) => AppendFailure::new(not_in_transaction),
             Err(AdmissionError::Rejected(code)) => AppendFailure::new(code),

@@ -31,8 +31,8 @@ pub trait TransactionHost:
     /// Allocates an unused producer id.
     fn next_producer_id(self: &Rc<Self>) -> impl Future<Output = Result<i64, ErrorCode>>;
 
-    /// Sends a request to another node, where [`handle`](super::peers::handle) processes it. After an error,
-    /// the request may still have been executed.
+    /// Sends a request to another node, where the handler passed to `peers::serve` processes it. After an
+    /// error, the request may still have been executed.
     fn send_to_node(
         self: &Rc<Self>,
         node: BrokerId,

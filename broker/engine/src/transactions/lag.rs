@@ -103,7 +103,7 @@ pub async fn high_watermarks<H: TransactionHost>(
 }
 
 /// Counts the records below the log start offset that this shard's share groups have neither acknowledged nor
-/// archived. A group skips them only when it fetches.
+/// archived. A group skips them only while the share partition is loaded on its leader.
 pub async fn deleted_unconsumed<H: TransactionHost>(host: &Rc<H>) -> Lags {
     let for_each_state = |visit: &mut dyn FnMut(&str, TopicIdPartition, &ShareState)| {
         for partition in <H as CoordinatorHost<GroupCoordinator>>::coordinators(host).partitions() {

@@ -126,8 +126,8 @@ struct MarkerOutcome {
     /// The partitions that have seen a later producer epoch, and have no open transaction for the marker to
     /// end.
     superseded: Partitions,
-    /// Set if a later coordinator has fenced this one, or if a leader on an older release rejects the
-    /// marker's epoch.
+    /// Set if a later coordinator has fenced this one, or if the leader rejects the marker with
+    /// INVALID_PRODUCER_EPOCH, as older releases do for every stale marker.
     fenced: Option<ErrorCode>,
 }
 

@@ -77,7 +77,7 @@ async fn first_epoch<H: TransactionHost>(
 ) -> Result<i16, ErrorCode> {
     let log = host.store().partition(&partition).ok_or(ErrorCode::NOT_LEADER_OR_FOLLOWER)?;
     let (mut next, end) = (open.start, log.offsets().log_end_offset);
-    // A batch cannot be read before its commit has begun.
+    // A batch is not readable until its write to the journal has started.
     host.store().all_durable().await.map_err(|_| ErrorCode::KAFKA_STORAGE_ERROR)?;
     while next < end {
         let read = log.read(next, end, READ_BYTES, true).await.map_err(|_| ErrorCode::KAFKA_STORAGE_ERROR)?;

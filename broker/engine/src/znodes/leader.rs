@@ -52,8 +52,8 @@ pub enum ConnectionEvent {
     FourLetterWord(Word, TargetServer),
 }
 
-/// Handles an event from a connection. Closes a connection that is unknown to the tree because it was
-/// attached under another leader.
+/// Handles an event from a connection. Closes the connection if this shard does not host the tree, or if its
+/// coordinator has failed.
 pub fn handle_event<H: ZnodeHost>(host: &Rc<H>, connection: ConnectionId, event: ConnectionEvent) {
     AppendQueue::run(host, move |host| {
         let close =
