@@ -264,7 +264,7 @@ struct Driver {
     /// Covers unsent data and pending zero-copy sends.
     outgoing_charge: Charge,
     last_frame_was_large: bool,
-    /// A zero timer that lets the shard poll its ring when this connection is continuously ready.
+    /// A zero-duration timer that lets the shard poll io_uring when this connection is continuously ready.
     yield_timer: Option<Timer>,
     /// Bytes received and sent since the last yield.
     bytes_since_yield: usize,

@@ -1,8 +1,8 @@
 //! Buffer pools that a shard's connections share, so that an idle connection holds no buffer. One pool
 //! receives small requests, and another holds encrypted responses until they are sent.
 //!
-//! A Produce request reads its records in place, because they are in the journal's buffer after its first
-//! poll. If it holds them longer, for example to wait for journal space or to cross to another shard, the
+//! A Produce request borrows the receive buffer, because its first poll usually copies its records to the
+//! journal. If it holds them longer, for example to wait for journal space or to cross to another shard, the
 //! buffer stays lent until its last slice is dropped, on any thread, and another buffer is used. Only a few
 //! buffers may be lent, so that waiting requests cannot exhaust memory. Further requests are copied.
 //!

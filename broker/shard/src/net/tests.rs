@@ -358,7 +358,7 @@ fn the_in_flight_limit_applies_to_requests_received_together() {
 }
 
 #[test]
-fn frames_of_every_size_are_echoed_intact_and_the_budget_is_released() {
+fn small_and_large_frames_are_echoed_intact_and_the_budget_is_released() {
     let server = TestServer::start(64 << 20, |limits| limits.in_flight_max = 2);
     let mut client = server.connect();
     let sizes = [0, 1, 100, 4_000, 65_536, 300_000, 10, 1_000_000, 5_000_000, 65_530, 3];

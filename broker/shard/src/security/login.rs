@@ -13,7 +13,8 @@ use super::Session;
 
 #[derive(Debug, Default)]
 pub struct AuthState {
-    /// The session, once the client has authenticated.
+    /// The session, once SASL authentication has succeeded. On a listener without SASL, it is created on
+    /// first use, and is anonymous unless the client has presented a certificate.
     pub session: Option<Arc<Session>>,
     /// The SASL exchange in progress.
     pub exchange: Option<SaslExchange>,

@@ -19,7 +19,8 @@ pub use session::Session;
 use broker_config::SecurityProtocol;
 use broker_engine::node::BrokerInfo;
 
-/// Returns a warning for each unprotected port that other machines can reach.
+/// Returns warnings for these ports, unless they are bound to loopback: PLAINTEXT listeners without an
+/// authorizer, HTTP ports without authentication, and the admin port without a token.
 pub fn exposure_warnings(info: &BrokerInfo) -> Vec<String> {
     let mut warnings = Vec::new();
     let is_local = |address: std::net::SocketAddr| address.ip().to_canonical().is_loopback();

@@ -33,8 +33,8 @@ pub struct Session {
     /// Whether the client is a node of this cluster or a console operator. Both bypass authorization and
     /// quotas.
     pub is_privileged: bool,
-    /// Whether the client may create delegation tokens: it has authenticated by other means than a delegation
-    /// token.
+    /// Whether the client may create delegation tokens: it has authenticated on a Kafka listener, and not
+    /// with a delegation token.
     pub may_create_tokens: bool,
     /// The deadline for reauthentication (KIP-368).
     pub expires_at: Option<MonotonicMs>,

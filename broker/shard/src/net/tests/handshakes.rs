@@ -41,7 +41,7 @@ fn tls_configs() -> (Arc<ServerConfig>, Arc<ClientConfig>) {
     (Arc::new(server), Arc::new(client))
 }
 
-/// Runs a handshake until either side fails, for at most four flights. `corrupt` modifies each of the
+/// Runs a handshake until either side fails, for at most four round trips. `corrupt` modifies each of the
 /// client's flights.
 fn run_handshake(
     (server, client): &(Arc<ServerConfig>, Arc<ClientConfig>),

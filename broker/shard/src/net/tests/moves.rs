@@ -1,5 +1,5 @@
-//! Tests of connections that move between shards under load. Each response names the connection's current
-//! shard.
+//! Tests of connections that move between shards under load. The response to a shard call names the
+//! connection's current shard.
 
 use super::*;
 use crate::net::affinity::WINDOW_CALLS;

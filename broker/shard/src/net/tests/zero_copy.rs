@@ -64,7 +64,7 @@ fn a_client_that_disconnects_during_a_response_leaks_no_memory() {
 }
 
 #[test]
-fn shutdown_does_not_wait_for_a_client_that_does_not_read() {
+fn shutdown_aborts_a_client_that_does_not_read_and_releases_its_memory() {
     let server = start(ZeroCopy::Always, |_| {});
     let mut client = server.connect();
     client.write_all(&request(COARSE, b"").repeat(3)).expect("sent");
