@@ -30,8 +30,8 @@ pub enum HandledBy {
     /// The receiving broker. Controller-only nodes do not serve the request, because they host no partitions
     /// or groups.
     Broker,
-    /// The receiving node, whatever its roles. Together with `ActiveController`, these are the requests that
-    /// Kafka serves on the controller listener (KIP-919).
+    /// The receiving node, whatever its roles. Controller-only nodes accept these requests and those of
+    /// `ActiveController`, which lets admin clients connect to them directly (KIP-919).
     AnyNode,
     /// The active controller. Other nodes forward the request.
     ActiveController,
@@ -60,7 +60,8 @@ pub struct ApiSpec {
 }
 
 impl ApiSpec {
-    /// Whether a node with this configuration advertises the API.
+    /// Whether this configuration enables the API. ApiVersions also omits the APIs that the node's roles
+    /// exclude, and the telemetry APIs while there is no subscription.
     pub fn is_advertised(&self, config: &Config) -> bool {
         match self.is_telemetry() {
             true => config.client_metrics_enable,

@@ -3,7 +3,7 @@
 //! - `call`: one request in progress; `authorize`: permission checks; `quotas`: throttles clients that exceed
 //!   a quota;
 //! - `coordinate`: routes a request to its coordinator's shard; `merge`: combines partial responses by topic;
-//! - `old_versions`: error codes for clients that predate them;
+//! - `old_versions`: replacements for error codes that older clients do not know;
 //! - `records`, `share`, `offsets`, `transactions`: the handlers; `data_plane`: their entry points for the
 //!   table of requests.
 

@@ -99,8 +99,8 @@ fn owner_of(quota_id: &QuotaId, shards: usize) -> ShardId {
     ShardId((hasher.finish() % shards as u64) as usize)
 }
 
-/// Charges the CPU time of the connection's earlier requests to `request_percentage`, before a new request
-/// starts. Pauses the connection for the returned throttle time, in milliseconds.
+/// Charges the time spent polling the connection since the last charge to `request_percentage`, before a new
+/// request starts. Pauses the connection for the returned throttle time, in milliseconds.
 pub fn charge_request_time(
     shard: &Rc<Shard>,
     connection: &Rc<Connection>,

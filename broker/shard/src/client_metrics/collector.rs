@@ -1,4 +1,4 @@
-//! The queue between the shards and the admin thread, which owns the [`Store`]. That thread has a low
+//! The queue between the shards and the console thread, which owns the [`Store`]. That thread has a low
 //! priority, so shards share no lock with it.
 
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -26,7 +26,7 @@ const DECODE_TIMEOUT: Duration = Duration::from_millis(100);
 
 type Job = Box<dyn FnOnce(&mut Store) + Send>;
 
-/// The admin thread's end of the queue.
+/// The console thread's end of the queue.
 pub type Jobs = mpsc::UnboundedReceiver<Job>;
 
 /// The sending end of the queue, shared by all shards of a node.
@@ -86,7 +86,7 @@ impl Collector {
         timeout(DECODE_TIMEOUT, ingested).await.flatten().unwrap_or(Ok(()))
     }
 
-    /// Builds the page `/metrics/clients`. Returns `None` if the admin thread has exited.
+    /// Builds the page `/metrics/clients`. Returns `None` if the console thread has exited.
     pub async fn metrics_page(&self) -> Option<super::Page> {
         let mut broker_samples = Samples::default();
         for (reason, count) in
@@ -113,7 +113,7 @@ impl Collector {
         self.with_store(report).await
     }
 
-    /// Runs `job` on the admin thread. Returns `None` if that thread has exited.
+    /// Runs `job` on the console thread. Returns `None` if that thread has exited.
     async fn with_store<R: Send + 'static>(
         &self,
         job: impl FnOnce(&mut Store) -> R + Send + 'static,

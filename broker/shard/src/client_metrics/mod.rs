@@ -1,5 +1,5 @@
-//! The metrics that clients push (KIP-714). Shards only admit and queue a push; the admin thread decodes and
-//! stores it.
+//! The metrics that clients push (KIP-714). Shards only admit and queue a push; the console thread decodes
+//! and stores it.
 //!
 //! - `series`: turns untrusted points into Prometheus series;
 //! - `store`: the last values of each client instance, within a memory limit; `page`: a snapshot of them;

@@ -1,4 +1,4 @@
-//! The last values of each client instance. Lives on the admin thread.
+//! The last values of each client instance. Lives on the console thread.
 //!
 //! A series is charged for its whole line on the metrics page, so the memory limit also bounds that page.
 

@@ -1,7 +1,8 @@
 //! DeleteRecords (key 21): advances log start offsets (KIP-107).
 //!
-//! The response waits until the new offset is durable on the in-sync replicas. The next retention check
-//! deletes the segments entirely below it.
+//! The response waits until the new offset is durable on the in-sync replicas, except below data format
+//! version 2, where followers do not confirm it. The next retention check deletes the segments entirely below
+//! it.
 //!
 //! Source: `KafkaApis.handleDeleteRecordsRequest`, `ReplicaManager.deleteRecordsOnLocalLog`,
 //! `Partition.deleteRecordsOnLeader`.

@@ -29,7 +29,8 @@ const ACCEPTED_TTL_MS: i64 = 10_000;
 type Results = Few<AppendResult>;
 type RegistryCheck = LocalBoxFuture<'static, Result<(), AppendFailure>>;
 
-/// Validates and appends the batches. Their order is fixed before this returns.
+/// Validates and appends the batches. The order of a producer's batches for a partition is fixed before this
+/// returns.
 pub(crate) fn append_all(
     shard: &Rc<Shard>,
     mut appends: Few<PartitionAppend>,

@@ -21,7 +21,7 @@ use super::access;
 use crate::api::call::Call;
 use crate::shard::Shard;
 
-/// The maximum number of partitions per request, which is as many as a broker can host.
+/// The maximum number of partitions per request, equal to the cluster's partition limit per broker.
 const PARTITIONS_MAX: usize = 100_000;
 /// The maximum length of a member id, which fits a UUID.
 const MEMBER_ID_BYTES_MAX: usize = 36;
