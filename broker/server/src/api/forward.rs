@@ -98,7 +98,7 @@ async fn authorize_and_forward(call: &Call) -> ForwardResult {
         ApiKey::DescribeQuorum => whole!(DescribeQuorumRequest),
         ApiKey::UpdateFeatures => whole!(UpdateFeaturesRequest),
         ApiKey::UnregisterBroker => whole!(UnregisterBrokerRequest),
-        // The handler explains that the upgrade is not finalized.
+        // The controller may not know these requests until the upgrade is finalized.
         ApiKey::UnregisterController | ApiKey::RestoreCluster | ApiKey::CloneTopic
             if may_have_old_controller =>
         {

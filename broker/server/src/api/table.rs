@@ -231,7 +231,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_table_is_sorted_and_has_no_inter_broker_api() {
+    fn the_table_is_sorted_and_has_no_internal_kraft_api() {
         assert!(SUPPORTED_APIS.windows(2).all(|pair| (pair[0].key as i16) < (pair[1].key as i16)));
         let internal = [52, 53, 54, 56, 58, 59, 62, 63, 67, 70, 73, 82];
         for api in SUPPORTED_APIS {

@@ -1,8 +1,9 @@
 //! OffsetFetch (key 9): the committed offsets of a group, or of several groups from version 8 on.
 //!
 //! Partitions without a committed offset get -1 and no error, whether they exist or not, unless the topic id
-//! is unknown or the topic is unauthorized. Source: KIP-709 (several groups), KIP-447 (stable offsets),
-//! `KafkaApis.handleOffsetFetchRequest`, `OffsetFetchResponse`.
+//! is unknown, the topic is unauthorized, or `require_stable` is set and a transactional commit is pending.
+//! Source: KIP-709 (several groups), KIP-447 (stable offsets), `KafkaApis.handleOffsetFetchRequest`,
+//! `OffsetFetchResponse`.
 
 use coord::group::GroupCoordinator;
 use coord::security::{Operation, ResourceType};
@@ -227,7 +228,7 @@ mod tests {
     }
 
     #[test]
-    fn a_coordinator_error_marks_each_partition_for_retry() {
+    fn an_error_that_triggers_a_coordinator_lookup_marks_each_partition_for_retry() {
         let topic = OffsetFetchRequestTopics {
             name: "t".into(),
             partition_indexes: vec![3, 1],

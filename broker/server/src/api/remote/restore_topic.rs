@@ -21,7 +21,7 @@ async fn execute(
     call: &Call,
     request: &RestoreTopicRequest<'_>,
 ) -> Result<RestoreTopicResponse<'static>, BackupError> {
-    // Topic ACLs are not sufficient, because they do not apply to an earlier topic of the same name.
+    // Topic ACLs are not sufficient, because the source may be an earlier topic of the same name.
     call.authorize_cluster(Operation::Alter).map_err(super::denied)?;
     let options = TopicRestoreOptions {
         source: request.source.to_string(),
