@@ -22,7 +22,7 @@ const LOGGER: &str = "broker::process::data_dirs";
 pub(super) struct Locks(Vec<DataDir>);
 
 impl Locks {
-    /// Returns the time of the broker's last write to any of the directories.
+    /// Returns the latest modification time of the journals and checkpoints in these directories.
     pub(crate) fn last_written(&self) -> Option<SystemTime> {
         self.0.iter().filter_map(DataDir::last_written).max()
     }

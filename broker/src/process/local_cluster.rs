@@ -64,7 +64,7 @@ pub struct LocalCluster {
     shared_dir: PathBuf,
     copy_dir: PathBuf,
     id: i32,
-    /// The cluster's chroot. `None` for a cluster that release 0.2.0 formed.
+    /// The cluster's chroot. `None` if release 0.2.0 formed the cluster and ignored the configured chroot.
     chroot: Option<String>,
     chroot_registry: Option<PathBuf>,
     /// The lock on `node-ID`.

@@ -5,7 +5,7 @@
 //! - `bootstrap_servers`: finds the controllers' ids; `initial_topics`: creates configured topics;
 //! - `pending_users`: creates the users that the container image's tools have recorded;
 //! - `plan`, `cores`: how the configuration maps to this machine's cores, memory and file descriptors;
-//! - `io_backend`, `volume`: what the kernel and the file system allow;
+//! - `io_backend`: selects the event loop and file access; `volume`: scales defaults down to a small volume;
 //! - `data_dirs`: opens the data directories, and records a disk failure;
 //! - `disk_watch`: detects a disk that fails or hangs; `sequence`: detects a restore of `shards/` alone;
 //! - `local_cluster`: brokers on one machine that form a cluster automatically;

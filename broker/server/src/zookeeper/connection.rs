@@ -32,8 +32,8 @@ const LOGGER: &str = "broker::znodes::connection";
 
 /// The number of a connection's in-flight requests at which reading pauses.
 const IN_FLIGHT_MAX: usize = 1_000;
-/// The total size of a connection's in-flight requests above which reading pauses. A single larger request is
-/// allowed.
+/// The request bytes, counted since the connection last had no request in flight, above which reading pauses.
+/// A single larger request is allowed.
 const IN_FLIGHT_BYTES_MAX: usize = 8 << 20;
 /// The send queue size above which reading pauses.
 const OUTGOING_BYTES_MAX: usize = 4 << 20;

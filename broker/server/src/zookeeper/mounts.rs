@@ -112,7 +112,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_response_among_events_gets_the_missing_children() {
+    fn missing_children_are_added_to_the_response_and_events_stay_unchanged() {
         let request = Request::MultiRead(vec![Op::GetChildren { path: "/a" }, Op::GetChildren { path: "/" }]);
         let mounts_below =
             |path: &str| if path == "/" { vec!["a".to_owned(), "b".to_owned()] } else { Vec::new() };

@@ -47,7 +47,7 @@ const AUTHENTICATED: u8 = 4;
 
 /// The size of the header of a frame to the client.
 const RESPONSE_HEADER_BYTES: usize = 13;
-/// The maximum payload of one link frame. Larger deliveries are split.
+/// The maximum payload of one frame to the client. Larger deliveries are split.
 const CHUNK_BYTES: usize = 512 << 10;
 /// The size of queued responses and events above which a link is closed.
 const QUEUED_BYTES_MAX: usize = 128 << 20;

@@ -1,5 +1,5 @@
-//! ZooKeeper's four-letter words. Commands that report on the tree are forwarded to its leader; the rest are
-//! handled locally.
+//! ZooKeeper's four-letter words. Those about the tree, its connections or their statistics are forwarded to
+//! the tree's leader, if it is reachable; the rest are handled locally.
 
 use std::rc::Rc;
 
@@ -79,8 +79,8 @@ pub(crate) fn server_info(shard: &Shard, target: TargetServer) -> ServerInfo {
     }
 }
 
-/// False while the node is isolated from its cluster, or `__znodes` exists but has no leader or is under its
-/// minimum ISR.
+/// False while the node is not a working member of its cluster, or `__znodes` exists but has no leader or is
+/// under its minimum ISR.
 async fn is_serving(shard: &Rc<Shard>) -> bool {
     let exclusion =
         shard.mesh.call(CONTROLLER_SHARD, |shard| std::future::ready(connectivity::exclusion(shard)));

@@ -302,7 +302,8 @@ impl<'a> ResponseBuilder<'a> {
     }
 }
 
-/// Replicas that are damaged, in offline directories, or on fenced or unregistered brokers.
+/// Replicas that are damaged, suspended for a move, in offline directories, or on fenced or unregistered
+/// brokers.
 pub(crate) fn offline_replicas(image: &MetadataImage, partition: &PartitionImage) -> Vec<i32> {
     partition
         .replicas
