@@ -50,7 +50,8 @@ const ANY: i8 = 1;
 #[derive(Serialize, Deserialize)]
 pub struct NodeSecurity {
     authorizer: AuthorizerSettings,
-    /// The lines of `bootstrap_users_file`, while the cluster has no users.
+    /// The node's bootstrap users in the line format of `bootstrap_users_file`. Empty once the cluster has
+    /// users.
     bootstrap_users: Vec<String>,
 }
 

@@ -5,8 +5,8 @@
 //! ApiVersions ─► SaslHandshake ─► SaslAuthenticate … ─► other requests ─► SaslHandshake (KIP-368) ─► …
 //! ```
 //!
-//! An unauthenticated client may send only these three requests, one at a time and in small frames. After a
-//! failure it gets a delayed error that does not reveal the cause, and is disconnected.
+//! An unauthenticated client may send only these three requests, one at a time and in small frames. If its
+//! credentials are rejected, it gets a delayed error that does not reveal the cause, and is disconnected.
 
 use std::future::Future;
 use std::path::PathBuf;
@@ -100,7 +100,7 @@ pub struct SaslReply {
     pub lifetime_ms: i64,
 }
 
-/// The error message for every failed authentication.
+/// The error message for every failed SaslAuthenticate request.
 pub const AUTH_FAILED_MESSAGE: &str = "Authentication failed: invalid credentials";
 
 /// The mechanism name that is logged for mutual TLS.

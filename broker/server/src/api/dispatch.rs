@@ -136,7 +136,7 @@ fn session(shard: &Shard, connection: &Connection, api: &ApiSpec) -> Result<Arc<
     }
 }
 
-/// Handles a request that a broker, possibly this one, has forwarded to this node as the active controller.
+/// Handles a request that a node, possibly this one, has forwarded to this node as the active controller.
 /// Returns `None` if the request is invalid, is not for the controller, or produces no response.
 pub(crate) async fn handle_forwarded(
     shard: &Rc<Shard>,

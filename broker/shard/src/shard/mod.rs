@@ -4,7 +4,7 @@
 //! - `control`: its calls to the control plane;
 //! - `dynamic_config`: applies dynamic configuration changes;
 //! - `http`: state shared with the HTTP layer;
-//! - `peers`: requests to other nodes over console links;
+//! - `peers`: Kafka, metrics and security requests to other nodes;
 //! - `event`: what a shard reports to the main thread; `scrape`: its contribution to a metrics scrape.
 
 mod control;

@@ -27,7 +27,7 @@ use futures::future::LocalBoxFuture;
 use crate::security::Session;
 use crate::shard::Shard;
 
-/// A Kafka request of an operator.
+/// A Kafka request of a node or an operator, which has all permissions.
 pub const KAFKA_REQUEST: u8 = 0;
 /// A request for the metrics history.
 pub const HISTORY: u8 = 1;

@@ -52,7 +52,7 @@ pub(crate) type ErrorAndMessage = (ErrorCode, Option<String>);
 pub(crate) fn error_and_message(outcome: Result<(), ControllerError>) -> ErrorAndMessage {
     match outcome {
         Ok(()) => (ErrorCode::NONE, None),
-        // The change may still be committed, so the client has to check.
+        // The quorum did not accept the change in time. Kafka also returns this code for a busy quorum.
         Err(error @ ControllerError::Busy) => (ErrorCode::REQUEST_TIMED_OUT, Some(error.to_string())),
         Err(error) => (error.code(), Some(error.to_string())),
     }

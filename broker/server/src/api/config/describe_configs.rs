@@ -123,7 +123,7 @@ struct ConfigDescriber<'a> {
     authorize: &'a dyn Fn(i8, &str) -> Result<(), ErrorCode>,
     image: &'a MetadataImage,
     node_id: i32,
-    /// This broker's settings. Empty if the request has no broker resource.
+    /// This broker's settings if the request has a broker resource, and the requested pseudo-configs.
     settings: Vec<BrokerSetting>,
     /// The dynamic cluster-wide defaults.
     cluster_settings: Vec<BrokerSetting>,

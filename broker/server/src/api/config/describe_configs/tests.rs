@@ -1,4 +1,4 @@
-//! Tests of DescribeConfigs responses, encoded and decoded in each version that reports config sources.
+//! Tests of DescribeConfigs responses in the versions that report config sources.
 
 use broker_config::testing::set_dynamic_config;
 use coord::config::ConfigType;
@@ -102,7 +102,7 @@ fn config<'r>(result: &'r DescribeConfigsResult<'r>, name: &str) -> &'r Describe
 }
 
 #[test]
-fn a_topic_has_all_configs_with_their_sources_in_every_version() {
+fn a_topic_has_all_configs_with_their_sources_from_version_1() {
     for version in versions() {
         describe(&request(vec![resource(TOPIC, "t", None)]), version, |response| {
             let result = &response.results[0];
