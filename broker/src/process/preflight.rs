@@ -134,8 +134,8 @@ impl Preflight {
         }
     }
 
-    /// For `--check`: also detects the problems that startup would find when it binds its ports and opens its
-    /// directories. Returns the warnings.
+    /// For `--check`: also checks the listen addresses, the stored node id and the extra data directories.
+    /// Does not detect a port in use or a locked directory. Returns the warnings.
     pub fn check(config: &Config, mut problems: Problems) -> Result<Vec<String>, Error> {
         for (_, address) in required_ports(config) {
             problems.record(check_address(&address));
@@ -181,7 +181,7 @@ fn required_ports(config: &Config) -> Vec<(String, HostPort)> {
         ),
         ("schema_registry_listen", config.schema_registry_listen.clone()),
         ("http_proxy_listen", config.http_proxy_listen.clone()),
-        // If the default port is in use, the next free one is chosen.
+        // Unless `admin` is set explicitly, the next free port is chosen if the default one is in use.
         ("admin", Some(config.admin.clone()).filter(|admin| admin.port != Config::default().admin.port)),
     ];
     let others = others.into_iter().filter_map(|(name, address)| Some((name.to_owned(), address?)));

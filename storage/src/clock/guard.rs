@@ -101,8 +101,8 @@ impl ClockGuard {
         self.pending_jump.map_or(0, |pending_jump| self.trusted.jump_to(pending_jump.latest))
     }
 
-    /// Records a reading of both clocks, and returns the time to use for deletion. Called about once per
-    /// second, and before each deletion.
+    /// Records a reading of both clocks, and returns the time to use for deletion. Must be called about once
+    /// per second.
     pub fn observe(&mut self, wall: WallClockMs, boot_ms: i64) -> (ValidatedWallClockMs, Option<ClockEvent>) {
         let now = Reading { wall, boot_ms };
         let without_jump = self.trusted.expected_at(boot_ms);

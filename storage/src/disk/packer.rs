@@ -12,7 +12,7 @@ pub(crate) struct Packer {
 }
 
 impl Packer {
-    /// A single retained item can pin up to `buffer_bytes` of memory.
+    /// A single retained item pins its whole buffer, which has at least `buffer_bytes`.
     pub(crate) fn new(buffer_bytes: usize) -> Self {
         Packer { buffer_bytes, rest: None }
     }

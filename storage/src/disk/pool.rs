@@ -26,8 +26,8 @@ use std::{
 /// substituting a larger one gains nothing.
 const SMALL_BYTES: usize = 64 * 1024;
 
-/// The size of a buffer that large commits share. It consists of huge pages, which are faster to pin for
-/// direct I/O and to copy.
+/// The size of a chunk, a buffer that large journal commits share. The broker's allocator requests huge pages
+/// for it, which are faster to pin for direct I/O and to copy.
 pub const CHUNK_BYTES: usize = 4 << 20;
 /// The number of free chunks that the pool tries to keep ready.
 const SPARE_CHUNKS: usize = 2;

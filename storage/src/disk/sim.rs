@@ -1,4 +1,4 @@
-//! A deterministic, seeded in-memory disk for tests, with the worst behavior that a real disk is allowed.
+//! A deterministic, seeded in-memory disk for tests, which simulates power failures and I/O errors.
 //!
 //! - [`SimDisk::crash`] returns the state after a power failure. Any subset of the 512-byte sectors of
 //!   unsynced writes survives, and any prefix of the unsynced directory changes (file systems journal
@@ -6,7 +6,7 @@
 //! - [`SimDisk::crash_at`] stops the disk at the n-th mutating operation, so that a test can try every crash
 //!   point.
 //! - Tests can inject errors, ineffective syncs, bit flips and a full disk.
-//! - Every operation takes a random number of polls, so that tasks interleave differently with each seed,
+//! - Operations take a random number of polls, so that tasks interleave differently with each seed,
 //!   unless [`SimDisk::set_latency`] supplies the delay.
 //!
 //! It runs on any executor, such as `futures::executor::LocalPool`.
@@ -293,8 +293,8 @@ impl SimDisk {
         self.state.borrow().stopped
     }
 
-    /// Returns the disk as it would be after a power failure now. All further operations on the old disk
-    /// fail.
+    /// Returns the disk as it would be after a power failure now. Further reads, writes and metadata changes
+    /// on the old disk fail.
     pub fn crash(&self, survival: Survival, seed: u64) -> SimDisk {
         self.state.borrow_mut().stopped = true;
         self.after_power_loss(survival, seed)
@@ -384,7 +384,7 @@ impl SimDisk {
         state.faults.retain(|(_, _, code)| *code != libc::ENOSPC);
     }
 
-    /// Makes every operation wait for the future that `latency` returns, for tests with a clock. The setting
+    /// Makes operations wait for the future that `latency` returns, for tests with a clock. The setting
     /// does not survive a crash.
     pub fn set_latency(&self, latency: impl Fn(SimOp) -> LocalBoxFuture<'static, ()> + 'static) {
         self.state.borrow_mut().latency = Some(Rc::new(latency));
