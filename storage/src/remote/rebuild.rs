@@ -46,8 +46,8 @@ impl FoundChunk {
 pub struct IdentifiedChunks {
     /// The chunks whose footer, first block and last block are intact.
     pub chunks: Vec<FoundChunk>,
-    /// Whether any object was unreadable. Such an object may hold any offsets.
-    pub has_unreadable: bool,
+    /// The damaged objects, which may hold any offsets.
+    pub unreadable: Vec<ObjectId>,
 }
 
 impl PartitionObjects<'_> {
@@ -59,11 +59,12 @@ impl PartitionObjects<'_> {
     ) -> Result<IdentifiedChunks, RemoteError> {
         let mut results = stream::iter(objects)
             .map(|(object, size)| retry_on_damage(move || self.identify_one(*object, *size, now_ms)))
-            .buffered(CONCURRENT_REQUESTS);
+            .buffered(CONCURRENT_REQUESTS)
+            .zip(stream::iter(objects.keys()));
         let mut found = IdentifiedChunks::default();
-        while let Some(result) = results.next().await {
+        while let Some((result, object)) = results.next().await {
             match result {
-                Err(error) if error.is_damage() => found.has_unreadable = true,
+                Err(error) if error.is_damage() => found.unreadable.push(*object),
                 chunk => found.chunks.extend(chunk?),
             }
         }

@@ -2,8 +2,8 @@
 //!
 //! Most are left over from failed uploads, but after a catalog rollback they may hold the only copy of their
 //! records. A marker therefore records when each object was first seen. The object is deleted only after
-//! `remote_quarantine_ms`, and only if the partition has no known damage. An identifiable chunk is also kept
-//! while it extends past the manifest's end. Unknown generations and topics are reported but never deleted.
+//! `remote_quarantine_ms`, and only if the partition has no known damage. A chunk is also kept while it is
+//! corrupt or extends past the manifest's end. Unknown generations and topics are reported but never deleted.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -95,14 +95,10 @@ pub(super) async fn sweep(
         && objects.inventory(manifest).await?.damage.is_empty()
         && MarkerKind::Damaged.list(objects.bucket, Some(*id)).await?.is_empty()
     {
-        for chunk in objects
-            .identify(&unlisted, 0)
-            .await?
-            .chunks
-            .iter()
-            .filter(|chunk| chunk.extent.end > manifest.end)
-        {
-            unlisted.remove(&chunk.extent.object);
+        let found = objects.identify(&unlisted, 0).await?;
+        let past_end = found.chunks.iter().filter(|chunk| chunk.extent.end > manifest.end);
+        for object in past_end.map(|chunk| chunk.extent.object).chain(found.unreadable) {
+            unlisted.remove(&object);
         }
         deletable.extend(unlisted.keys());
     }

@@ -195,8 +195,8 @@ impl<'a, H: RemoteHost> ManifestRebuilder<'a, H> {
         let (found, end) = if has_manifest {
             unlisted.retain(|object, _| object.generation == self.generation);
             let mut found = objects.identify(&unlisted, self.host.wall_clock_ms().0).await?;
-            has_unverified_objects =
-                found.has_unreadable || !unlisted.keys().all(|object| is_own_object(&**self.host, object));
+            has_unverified_objects = !found.unreadable.is_empty()
+                || !unlisted.keys().all(|object| is_own_object(&**self.host, object));
             found.chunks.retain(|chunk| is_own_object(&**self.host, &chunk.extent.object));
             self.chunks_after_end(found.chunks)
         } else {
@@ -273,10 +273,10 @@ impl<'a, H: RemoteHost> ManifestRebuilder<'a, H> {
         let objects = self.host.remote().objects(id)?;
         let mut generations = objects.generations().await?;
         generations.retain(|generation| Manifest::matches_epoch(*generation, self.manifest.tiering_epoch));
-        let IdentifiedChunks { chunks: found, has_unreadable } =
+        let IdentifiedChunks { chunks: found, unreadable } =
             objects.identify(&objects.list(&generations).await?, self.host.wall_clock_ms().0).await?;
         let start = found.iter().map(|chunk| chunk.extent.start).min().unwrap_or(local_start);
-        if !has_unreadable {
+        if unreadable.is_empty() {
             let has_lost_log = self.writer.log.offsets().log_end_offset < start;
             self.manifest.raise_log_start(if has_lost_log { start } else { start.min(local_start) });
         }

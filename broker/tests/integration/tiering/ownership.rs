@@ -166,8 +166,14 @@ fn an_unlisted_chunk_is_quarantined_and_deleted_only_if_its_offsets_are_elsewher
     let broker = RunningBroker::start_in(broker.kill(), &bucket.flags(&[]));
     bucket.await_cleanup(&broker);
     bucket.await_cleanup(&broker);
-    assert_eq!(bucket.chunks_with("forgotten").len(), 1);
+    let chunk = bucket.chunks_with("forgotten").pop().expect("a chunk past the manifest's end is kept");
+    let intact = std::fs::read(&chunk).unwrap();
+    corrupt("forgotten", &chunk);
     tier(&broker, "t", "", "second\n");
+    bucket.await_cleanup(&broker);
+    bucket.await_cleanup(&broker);
+    assert!(chunk.exists(), "a corrupt chunk may hold any offsets");
+    replace_object(&chunk, &intact);
     wait_until(|| bucket.chunks_with("forgotten").is_empty() && bucket.objects("quarantine").is_empty());
     assert_eq!(run(&broker, "consume t"), "first\nsecond\n");
 }

@@ -123,10 +123,14 @@ impl World {
         let mut chunks = newest.directories.iter().flat_map(|directory| bucket.list(directory));
         let client = BucketClient::new(self.bucket.as_ref()?, None, 0);
         let mut markers = MarkerKind::Quarantine.list(&client, None).now_or_never()?.ok()?;
-        // Quarantined chunks may remain if they hold a predecessor's later records or, after a clock jump, if
-        // their marker is ahead of some node's validated time.
+        // Quarantined chunks may remain if they are corrupt, if they hold a predecessor's later records or,
+        // after a clock jump, if their marker is ahead of some node's validated time.
         let validated_ms = self.nodes.iter().map(|node| node.machine.shard().now.get().validated.0).min()?;
-        markers.retain(|marker| self.predecessor.is_some() || marker.time_ms > validated_ms);
+        markers.retain(|marker| {
+            self.predecessor.is_some()
+                || marker.time_ms > validated_ms
+                || bucket.originals.contains_key(&marker.object.name(marker.id))
+        });
         let is_kept = |name: &String| {
             newest.objects.contains(name)
                 || markers.iter().any(|marker| marker.object.name(marker.id) == *name)
