@@ -10,7 +10,7 @@ use std::rc::Rc;
 use coord::replica::{Append, PartitionState};
 use storage::disk::Disk;
 use storage::partition::Stash;
-use storage::{Offset, PartitionLog};
+use storage::{Offset, PartitionLog, StorageError};
 
 use super::follower::{is_current, retry_while_blocked};
 use super::host::Host;
@@ -31,11 +31,11 @@ pub(super) async fn save<D: Disk>(hosted: &HostedReplica<D>, leader_start: Offse
     }
 }
 
-/// Deletes the former log once the copy has reached its end offset, or the store rejects appends, typically
-/// because disk space is low.
+/// Deletes the former log once the copy has reached its end offset, or disk space is low.
 pub(super) async fn discard_if_obsolete<H: Host>(host: &H, hosted: &HostedReplica<H::Disk>) {
     let Some(former) = hosted.log.stash() else { return };
-    if hosted.log.offsets().durable_end_offset >= former.end || host.store().writable().is_err() {
+    let is_space_low = matches!(host.store().writable(), Err(StorageError::LowSpace { .. }));
+    if hosted.log.offsets().durable_end_offset >= former.end || is_space_low {
         discard(&hosted.log).await;
     }
 }

@@ -102,6 +102,20 @@ fn a_restart_during_the_copy_keeps_the_longer_log() {
 }
 
 #[test]
+fn records_that_arrive_during_a_shutdown_do_not_delete_the_former_log() {
+    let (mut cluster, _) = cluster_during_copy();
+    let host = cluster.nodes[ADDED].process.as_ref().unwrap().host.clone();
+    host.may_fail.set(true);
+    let mut shutdown = host.store.shutdown().boxed_local();
+    assert!(shutdown.as_mut().now_or_never().is_none());
+    for _ in 0..3 {
+        cluster.transfer_frame(0, ADDED, false);
+        cluster.apply_actions(false);
+    }
+    assert!(log(&cluster, ADDED).stash().is_some());
+}
+
+#[test]
 fn the_former_log_is_deleted_when_the_copy_is_complete() {
     let (mut cluster, _) = cluster_during_copy();
     let files = |cluster: &mut Cluster| {
