@@ -51,11 +51,10 @@ pub fn check_file_size(journal_file_bytes: u64) -> Result<(), FileSizeLimitTooLo
     }
 }
 
-/// Threads to check for, per process and per shard. A shard has its executor thread, plus glommio's blocking
-/// thread and the startup watchdog on io_uring, or at least three I/O threads on epoll. The I/O threads of
-/// buffered I/O on io_uring are not counted.
+/// Threads to check for, per process and per shard. A shard needs the most with buffered I/O on io_uring: its
+/// executor thread, glommio's blocking thread and three I/O threads.
 const THREADS_PER_PROCESS: usize = 8;
-const THREADS_PER_SHARD: usize = 4;
+const THREADS_PER_SHARD: usize = 5;
 
 /// Checks the thread limit by briefly starting as many threads as the shards need. glommio panics if it
 /// cannot start a thread.

@@ -9,9 +9,7 @@
 //! Waking a task has no effect if glommio parks before running it, and that task cannot be woken again. The
 //! watchdog therefore also interrupts the shard's wait with a signal (see [`crate::interrupt`]).
 
-use std::cell::Cell;
 use std::future::poll_fn;
-use std::marker::PhantomData;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::task::Poll;
@@ -47,8 +45,6 @@ pub struct ProgressSignal {
 #[derive(Debug)]
 pub struct InFlight {
     signal: Arc<ProgressSignal>,
-    /// Makes the type `!Sync`.
-    _not_sync: PhantomData<Cell<()>>,
 }
 
 impl ProgressSignal {
@@ -63,7 +59,7 @@ impl ProgressSignal {
     #[inline]
     pub fn begin_work(self: &Arc<Self>) -> InFlight {
         self.work_started();
-        InFlight { signal: self.clone(), _not_sync: PhantomData }
+        InFlight { signal: self.clone() }
     }
 
     /// Like [`ProgressSignal::begin_work`], but must be paired with [`ProgressSignal::work_finished`].
