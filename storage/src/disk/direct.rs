@@ -347,9 +347,7 @@ impl Disk for DirectDisk {
     async fn set_modified(&self, path: &Path, modified_ms: i64) -> DiskResult<()> {
         let since_epoch = Duration::from_millis(u64::try_from(modified_ms).unwrap_or(0));
         self.blocking("set the modification time of", path, move |path| {
-            std::fs::File::options()
-                .write(true)
-                .open(path)?
+            open_with_retry(|| std::fs::File::options().write(true).open(path))?
                 .set_modified(SystemTime::UNIX_EPOCH + since_epoch)
         })
         .await
