@@ -44,7 +44,7 @@ async fn handle(shard: Rc<Shard>, mut frame: Bytes) -> Vec<Bytes> {
         Ok(SECURITY) => to_json(&NodeSecurity::local(&shard.broker, &shard.image())),
         Ok(CLIENT_METRICS) => {
             let report = shard.client_metrics.report(String::from_utf8_lossy(&frame).into_owned()).await;
-            report.map(|json| vec![json.into()]).ok_or_else(|| "the admin thread has stopped".to_owned())
+            report.map(|json| vec![json.into()]).ok_or_else(|| "the console thread has stopped".to_owned())
         }
         _ => Err("unknown request type; this node may run an earlier version".to_owned()),
     };

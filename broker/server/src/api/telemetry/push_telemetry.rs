@@ -11,7 +11,7 @@ use super::client;
 use crate::api::call::{Call, HandlerResult};
 use crate::client_metrics::Push;
 
-/// Validates the request, and passes its payload to the admin thread for decoding.
+/// Validates the request, and passes its payload to the console thread for decoding.
 pub(crate) async fn handle(call: Call) -> HandlerResult {
     let request: PushTelemetryRequest<'_> = call.decode()?;
     let error = push(&call, &request).await.err().unwrap_or(ErrorCode::NONE);
