@@ -8,8 +8,8 @@ use super::state::LogFields;
 use crate::Offset;
 use crate::disk::Disk;
 
-/// A log's end offset in a restore point. While a `Cut` exists, no compaction of the log starts, and no
-/// uploaded chunk includes a later record or transaction outcome.
+/// A log's end offset in a restore point. While a `Cut` exists, no local compaction of the log starts, and
+/// no uploaded chunk includes a later record or transaction outcome.
 #[derive(Debug)]
 pub struct Cut {
     /// The high watermark when the cut was taken.
@@ -45,8 +45,8 @@ impl<D: Disk> PartitionLog<D> {
         self.inner.state.borrow().upload_limit().is_some()
     }
 
-    /// The end of the offset range that compaction or repair has used or changed since this leader took its
-    /// first cut.
+    /// The end of the offset range that local compaction or repair has used or changed since the last change
+    /// of leadership. Activity before this leader's first cut may be omitted.
     pub fn rewritten_below(&self) -> Offset {
         self.inner.state.borrow().tier.as_ref().map_or(Offset::ZERO, |tier| tier.rewritten_below)
     }

@@ -22,8 +22,8 @@ pub(crate) const METADATA_FILE: &str = "partition.metadata";
 /// The suffix of a deleted partition's directory while its files are being removed.
 pub(crate) const DELETED_SUFFIX: &str = "-delete";
 
-/// Writes the metadata file. Its name is durable after the next sync of the directory, which the caller needs
-/// for the first segment anyway.
+/// Writes the metadata file. Its name is durable after the next sync of the directory, which a new log needs
+/// for its first segment anyway.
 pub(crate) async fn write_metadata<D: Disk>(
     disk: &D,
     directory: &Path,
@@ -225,7 +225,7 @@ pub(crate) async fn remove_directory<D: Disk>(
     Ok(())
 }
 
-/// Removes a directory and its files immediately. Tolerates a concurrent removal.
+/// Removes a directory and its files immediately. Tolerates a concurrent removal once the files are listed.
 async fn remove_now<D: Disk>(disk: &D, deleted_dir: &Path) -> Result<(), StorageError> {
     let ignore_missing = |outcome: DiskResult<()>| match outcome {
         Err(error) if !error.is_not_found() => Err(error),

@@ -19,7 +19,8 @@ pub enum AppendError {
     /// The log is being truncated to follow a new leader.
     #[error("the log is being truncated")]
     BeingTruncated,
-    /// A leader's batch does not continue the log, or is damaged.
+    /// A leader's batch starts below the log end, has an older leader epoch than the log, or has invalid
+    /// offsets or an invalid epoch.
     #[error("cannot append a batch from the leader: {0}")]
     InvalidReplicaBatch(&'static str),
     /// The caller's leader epoch is older than the log's.
@@ -69,14 +70,15 @@ pub enum AppendError {
     /// A producer with an open transaction sent a non-transactional batch.
     #[error("producer {producer_id} has an open transaction, but the batch is not part of it")]
     InvalidTransactionState { producer_id: ProducerId },
-    /// The producer is new to the partition, and the shard has reached its limit on producer entries.
-    /// Retriable.
+    /// The producer is new to the partition, and the shard has reached its limit on producer entries or has
+    /// rejected an earlier batch of this producer for that reason. Retriable.
     #[error(
         "too many active producers: producer {producer_id} is rejected until others have been idle for five minutes; the limit of {limit} per core is derived from the `memory` setting"
     )]
     TooManyProducers {
         producer_id: ProducerId,
-        /// The maximum number of producer entries across all partitions of the shard.
+        /// The limit on producer entries across all partitions of the shard. A partition that is below its
+        /// guaranteed share is exempt.
         limit: usize,
     },
     /// The topic is being copied from another cluster.
@@ -96,7 +98,7 @@ pub enum AppendError {
         current: i32,
     },
     /// The store currently rejects appends because of low space, a failed disk, a change in the number of
-    /// shards, or a lagging flusher.
+    /// shards, a lagging flusher, or a shutdown.
     #[error(transparent)]
     NotWritable(#[from] StorageError),
 }
@@ -132,7 +134,7 @@ impl AppendError {
 /// Why a read or lookup failed.
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum ReadError {
-    /// Below the log start offset, or above the log end offset.
+    /// Below the log start offset, or above the log end offset (the high watermark for DeleteRecords).
     #[error(
         "offset {offset} is out of range: the log start offset is {log_start_offset} and the log end offset is {log_end_offset}"
     )]
@@ -156,7 +158,7 @@ pub enum ReadError {
     /// The records are in tiered storage, and cannot be read right now.
     #[error(transparent)]
     Remote(#[from] crate::remote::RemoteError),
-    /// A file is unreadable or corrupt.
+    /// A file is unreadable or corrupt, or a write that the operation requires has failed.
     #[error(transparent)]
     Storage(#[from] StorageError),
 }

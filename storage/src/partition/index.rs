@@ -258,7 +258,7 @@ impl SegmentIndex {
         out
     }
 
-    /// Parses both index files of a closed segment of `segment_size` bytes. Returns `None` if they are
+    /// Parses both index files for the first `segment_size` bytes of a segment. Returns `None` if they are
     /// invalid and must be rebuilt.
     pub fn parse(offset_file: &[u8], time_file: &[u8], segment_size: u64) -> Option<Self> {
         if !offset_file.len().is_multiple_of(OFFSET_ENTRY_BYTES)

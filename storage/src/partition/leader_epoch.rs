@@ -88,7 +88,7 @@ impl LeaderEpochCache {
 
     /// Returns the largest epoch not above `requested`, and its end offset: the start of the next epoch, or
     /// the log end. For an epoch that is no longer readable, or is older than all known ones, returns
-    /// `requested` and the start of the log, which is an upper bound.
+    /// `requested` and an upper bound: the later of the log start offset and the next known epoch's start.
     ///
     /// Returns `None` if `requested` is newer than all known epochs, in which case Kafka responds with an
     /// undefined epoch and offset.
@@ -164,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn an_epoch_older_than_all_known_epochs_ends_at_the_log_start_offset() {
+    fn an_epoch_older_than_all_known_epochs_ends_at_the_first_readable_offset_of_a_known_epoch() {
         let c = cache(&[(3, 70), (4, 80)]);
         for (start, end) in [(70, 70), (75, 75)] {
             let found = c.end_offset_for(LeaderEpoch(2), Offset(start), Offset(90));

@@ -8,7 +8,7 @@
 //! | `repair` | detection, quarantine and repair of damaged segments |
 //! | `cleanup` | removal of records: retention, DeleteRecords and compaction |
 //! | `log` | [`PartitionLog`], the broker's handle; offsets, epochs |
-//! | `state` | the in-memory state and all of its transitions |
+//! | `state` | the in-memory state and its transitions |
 //! | `replica` | follower appends, the high watermark and other operations for replication |
 //! | `cut` | pinning a log's records for a restore point |
 //! | [`producer_state`] | sequence numbers and epochs of producers |

@@ -88,7 +88,7 @@ impl ProducerBatch {
 pub struct BatchMetadata {
     /// Sequence number of the last record.
     pub last_sequence: i32,
-    /// Number of records minus one.
+    /// The last offset minus the first offset.
     pub offset_delta: i32,
     /// Offset of the last record.
     pub last_offset: Offset,
@@ -365,7 +365,7 @@ impl ProducerStates {
 }
 
 /// A copy-on-write snapshot of the producer state at an earlier offset. Stores only the producers that have
-/// appended since.
+/// appended since it was created.
 #[derive(Debug, Default)]
 pub(crate) struct ProducerSnapshot {
     /// `None` if the producer was unknown at that offset.
@@ -387,7 +387,7 @@ impl ProducerSnapshot {
         }
     }
 
-    /// Whether no producer has appended since the snapshot.
+    /// Whether no producer has appended since the snapshot was created.
     pub(crate) fn is_empty(&self) -> bool {
         self.changed.is_empty()
     }

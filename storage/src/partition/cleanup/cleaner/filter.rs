@@ -143,7 +143,7 @@ pub fn filter_pieces(
 /// The rules of one pass.
 #[derive(Debug)]
 pub struct FilterRules {
-    /// The latest offset of each key below `map_end`.
+    /// The latest offset of each key in the dirty section below `map_end`.
     pub map: OffsetMap,
     /// The end of the mapped range. Records from this offset on are retained.
     pub map_end: Offset,

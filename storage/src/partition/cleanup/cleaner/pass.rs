@@ -72,7 +72,7 @@ enum PassError {
     Abandoned,
     /// The segment with this base offset has a batch that cannot be read.
     BadBatch(Offset, String),
-    /// The log holds bytes that cannot be cleaned.
+    /// The cleaned segment would exceed 2 GiB.
     Uncleanable(String),
     Storage(StorageError),
 }

@@ -77,7 +77,7 @@ fn records(bytes: &[u8]) -> Vec<(i64, String, Option<String>)> {
 }
 
 #[test]
-fn the_latest_record_of_each_key_keeps_its_offset_with_every_codec() {
+fn the_latest_record_of_each_key_keeps_its_offset_with_or_without_compression() {
     for compression in [Compression::None, Compression::Gzip, Compression::Lz4, Compression::Zstd] {
         let options = |base| BatchOptions { compression, ..options_at(base) };
         let input = [
