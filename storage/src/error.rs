@@ -94,7 +94,7 @@ pub enum JournalError {
         /// The largest payload that fits in one journal file.
         limit_bytes: u64,
     },
-    /// The journal was closed before the commit became durable.
+    /// The journal was closed before the append, or before its commit became durable.
     #[error("the journal was closed before the commit became durable")]
     Closed,
 }

@@ -8,7 +8,7 @@
 //! | [`error`] | the crate's errors |
 //! | [`config`] | a topic's configuration, typed |
 //! | `aborted`, `read_outcome` | result types that local logs and tiered chunks share |
-//! | [`disk`] | the [`disk::Disk`] trait; the real disk (direct I/O) and the simulated one |
+//! | [`disk`] | the [`disk::Disk`] trait; the real disk (direct or buffered I/O) and the simulated one |
 //! | [`journal`] | the ring of preallocated files that makes appends of all partitions durable |
 //! | [`retained`] | journal files that are kept instead of being copied, while the disk is saturated |
 //! | [`record_log`] | a small durable log of opaque records with snapshots |

@@ -20,7 +20,7 @@ pub enum Durability {
 pub struct JournalConfig {
     /// The id for a new journal; an existing journal keeps its id. Must be unique (random).
     pub new_journal_id: Uuid,
-    /// Stored in the headers for diagnostics only.
+    /// Stored in the headers, and part of a file's fingerprint. The scan does not check it.
     pub shard: u32,
     /// Size of each ring file.
     pub file_bytes: u64,
@@ -28,7 +28,7 @@ pub struct JournalConfig {
     pub oversized_file_bytes: u64,
     /// The number of files in a new ring.
     pub initial_files: usize,
-    /// The maximum number of files in the ring.
+    /// The limit of the ring's growth. Opening a journal exceeds it if no file would otherwise be ready.
     pub max_files: usize,
     /// Commits are sealed at this size. A larger entry gets a commit of its own.
     pub max_commit_bytes: usize,

@@ -187,8 +187,8 @@ pub struct Pressure {
     pub capacity_bytes: u64,
     /// Bytes waiting to be written: the open commit and the sealed ones that are not yet in flight.
     pub waiting_bytes: u64,
-    /// The oldest commit that was not released. The flusher frees a file by releasing through
-    /// [`Pressure::oldest_file_last_commit`].
+    /// The oldest commit that was not released. Releasing through [`Pressure::oldest_file_last_commit`]
+    /// frees a file.
     pub oldest_unreleased: CommitSeq,
     /// The last commit of the oldest used file, if that file is full.
     pub oldest_file_last_commit: Option<CommitSeq>,

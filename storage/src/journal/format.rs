@@ -1,9 +1,10 @@
 //! The on-disk format of the journal. All integers are little-endian, and all checksums are CRC-32C.
 //!
 //! A journal is a directory of files named `<file sequence, 20 digits>.journal`, all of one size except for
-//! oversized ones. `*.journal.new` is a file that is being created and holds no data. Block 0 of a file is
-//! the *file header*. Consecutive *commits* follow, each starting on a block boundary (4096 bytes). The rest
-//! of the file is zeros, or stale commits from before it was recycled, which have an older file sequence.
+//! oversized ones and those from before a change of the configured size. `*.journal.new` is a file that is
+//! being created and holds no data. Block 0 of a file is the *file header*. Consecutive *commits* follow,
+//! each starting on a block boundary (4096 bytes). The rest of the file is zeros, or stale commits from
+//! before it was recycled, which have an older file sequence.
 //!
 //! ```text
 //! file header (block 0; the rest of the block is zero)

@@ -99,8 +99,8 @@ impl<D: Disk> Journal<D> {
         for file in scan.files() {
             let opened = maintenance::open_ring_file(&disk, file.seq, file.path.clone(), file.bytes).await?;
             if file.last == CommitSeq::NONE && !file.is_damaged {
-                // The file was unused when the broker stopped. Recycle it now: if it waited for the release
-                // of the earlier files, the ring would grow with every crash.
+                // The file holds no valid commit. Recycle it now: if it waited for the release of the earlier
+                // files, the ring would grow with every crash.
                 empty.push(RetiredFile::new(Rc::new(opened), false));
                 continue;
             }
@@ -153,8 +153,8 @@ impl<D: Disk> Journal<D> {
         Ok((Self { inner }, scan))
     }
 
-    /// Sets or replaces the callback for journal events. It is called from [`Journal::run`] and may call the
-    /// journal.
+    /// Sets or replaces the callback for journal events. It is called from [`Journal::run`], or from the
+    /// call that fails the journal, and may call the journal.
     pub fn set_observer(&self, observer: impl FnMut(JournalEvent) + 'static) {
         *self.inner.observer.borrow_mut() = Some(Box::new(observer));
     }
@@ -267,7 +267,7 @@ impl<D: Disk> Journal<D> {
         self.inner.state.borrow().synced
     }
 
-    /// The newest commit that holds an entry, durable or not.
+    /// The newest commit, even if it is still open or not durable yet.
     pub fn last_appended(&self) -> CommitSeq {
         CommitSeq(self.inner.state.borrow().next_seq.0 - 1)
     }

@@ -10,7 +10,8 @@
 //! Guarantees: an entry whose commit was confirmed with [`Durability::Sync`] survives any crash, unchanged
 //! and in order, and recovery never finds an entry that was not added. [`Scan`] returns the entries and
 //! reports damage to acknowledged ones. A failed write or sync stops the journal permanently, and is never
-//! retried.
+//! retried. The exception is file preparation, which is retried if a step other than a sync runs out of
+//! space.
 //!
 //! | file | subject |
 //! |---|---|

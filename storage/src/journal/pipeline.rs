@@ -13,8 +13,8 @@ pub(crate) const COMMITS_IN_FLIGHT_MAX: usize = 2;
 /// The minimum commit latency for pipelining. On a faster disk, the gain is not worth the CPU time of twice
 /// as many commits.
 const LATENCY_MIN: Duration = Duration::from_micros(750);
-/// The largest commit that is pipelined. Larger commits are slow because of their size, not the disk's
-/// latency.
+/// The largest commit that its successor may overlap. Larger commits are slow because of their size, not the
+/// disk's latency.
 const COMMIT_BYTES_MAX: usize = 64 << 10;
 
 /// Whether two synced commits may be in flight.

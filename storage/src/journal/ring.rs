@@ -4,8 +4,8 @@
 //! *full* → released by the flusher → *retired* → recycled into a ready file with a new sequence number. This
 //! module only does the bookkeeping; the I/O is in [`super::maintenance`].
 //!
-//! If recycling runs out of disk space, the file stays retired. Tasks that need space are retried after
-//! another file has been recycled, or after [`Ring::retry`]. Tasks that need no space continue.
+//! If recycling runs out of disk space, the file stays retired. Growth, and recycling that needs space,
+//! are retried after another file has been recycled, or after [`Ring::retry`]. Other tasks continue.
 
 use super::{
     config::JournalConfig,
@@ -41,8 +41,8 @@ pub(super) struct UsedFile<F> {
     pub tail: u64,
     /// The last commit in the file.
     pub last: CommitSeq,
-    /// Whether acknowledged commits in the file are corrupt. Such a file is kept for diagnosis instead of
-    /// being recycled.
+    /// Whether acknowledged commits in the file, or next to its commits, are corrupt or missing. Such a file
+    /// is kept for diagnosis instead of being recycled.
     pub is_damaged: bool,
 }
 
@@ -81,8 +81,8 @@ pub(super) struct Ring<F> {
     is_starved: bool,
     /// The size of a rejected commit that does not fit in a regular file.
     oversized_commit_bytes: Option<u64>,
-    /// Whether a task ran out of disk space. Tasks that need space are paused until a file is recycled or
-    /// [`Ring::retry`] is called.
+    /// Whether a task ran out of disk space. Growth, and recycling that needs space, are paused until a file
+    /// is recycled or [`Ring::retry`] is called.
     is_out_of_space: bool,
     /// Whether the lack of space was logged since a file was last prepared.
     is_out_of_space_logged: bool,

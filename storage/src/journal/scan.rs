@@ -1,7 +1,7 @@
 //! Reads a journal during recovery: determines the valid commits and their order, and detects damage.
 //!
-//! [`Scan::open`] reads and verifies one file at a time in bounded memory, and keeps only the locations of
-//! commits. [`Scan::next`] then reads the valid commits again, in order.
+//! [`Scan::open`] reads and verifies one file at a time in bounded memory, and keeps only the locations and
+//! summaries of commits. [`Scan::next`] then reads the valid commits again, in order.
 //!
 //! A commit is *intact* if all its checksums match. Intact commits whose journal id and file sequence match
 //! their file are classified as follows:
@@ -88,7 +88,7 @@ pub struct Scan<D: Disk> {
     files: Vec<ScannedFile>,
     pending: VecDeque<CommitInfo>,
     damage: Vec<Damage>,
-    /// The partitions with a damaged entry, each with the first affected commit.
+    /// The partitions with a damaged entry, each with the first commit of the damaged range that contains it.
     damaged_partitions: BTreeMap<TopicIdPartition, CommitSeq>,
     end_offsets: BTreeMap<TopicIdPartition, Offset>,
     /// The journal id and its newest generation.
@@ -252,7 +252,8 @@ impl<D: Disk> Scan<D> {
         Ok(found)
     }
 
-    /// Whether an entry of the partition is damaged in commit `seq` or before it.
+    /// Whether the partition has a damaged entry in a range of damaged commits that starts at or before
+    /// `seq`.
     fn is_damaged(&self, partition: &TopicIdPartition, seq: CommitSeq) -> bool {
         self.damaged_partitions.get(partition).is_some_and(|from| *from <= seq)
     }
@@ -277,7 +278,7 @@ impl<D: Disk> Scan<D> {
         self.dropped_commits
     }
 
-    /// `None` if the journal is empty.
+    /// `None` if no valid header was found, as in a new journal.
     pub fn journal_id(&self) -> Option<Uuid> {
         self.journal.map(|(journal_id, _)| journal_id)
     }

@@ -2,9 +2,9 @@
 //! so that `read_committed` consumers can skip their records.
 //!
 //! An entry belongs to the segment that holds its marker. Entries for the active segment and for unflushed
-//! batches are kept in memory and in the checkpoint. When a segment is closed, its entries, if any, are
-//! written to `<base offset>.txnindex` in Kafka's format. A damaged file is rebuilt from the batches. First
-//! offsets are never estimated, because one that is too low would hide committed records.
+//! batches are kept in memory, and the former also in the checkpoint. When a segment is closed, its entries,
+//! if any, are written to `<base offset>.txnindex` in Kafka's format. A damaged file is rebuilt from the
+//! batches. First offsets are never estimated, because one that is too low would hide committed records.
 //!
 //! ```text
 //! entry = version i16 (0), producer id i64, first offset i64, last offset i64 (of the marker),
@@ -240,7 +240,7 @@ impl<D: Disk> LogInner<D> {
 
     /// Rebuilds a segment's entries by scanning from the start of the log, which is the only way to find
     /// where each transaction began. The result is valid only up to `end`. It is not persisted while the
-    /// log's files are being changed, so the rebuild may be repeated after a restart.
+    /// shard's segment files are being changed, so the rebuild may be repeated after a restart.
     async fn rebuild_txn_index(
         &self,
         segment: &SegmentMeta,
@@ -317,8 +317,8 @@ impl<D: Disk> LogInner<D> {
         }
     }
 
-    /// Writes a rebuilt index, unless the log's files are being changed, or have changed since its swap count
-    /// was `swap_count`.
+    /// Writes a rebuilt index, unless any of the shard's segment files are being changed, or the log's files
+    /// have changed since its swap count was `swap_count`.
     async fn persist_rebuilt_txn_index(
         &self,
         segment: &SegmentMeta,

@@ -1,4 +1,4 @@
-//! Tests that crash the journal at every disk operation.
+//! Tests that crash the journal at every disk operation, or at a sample of them if `TEST_SCALE` is below 1.
 
 use super::harness::*;
 use crate::disk::sim::{SimDisk, SimOp, Survival};

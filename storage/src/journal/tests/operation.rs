@@ -320,7 +320,7 @@ fn a_journal_can_be_read_without_being_opened_for_writing() {
 }
 
 #[test]
-fn a_held_commit_is_written_after_its_last_hold_and_later_appends_queue_behind_it() {
+fn a_held_commit_is_written_once_all_holds_are_released_and_later_appends_queue_behind_it() {
     let (disk, model) = (SimDisk::new(2), model());
     let shared = model.clone();
     with_journal(&disk, config(), &model, |journal, _| async move {
@@ -373,8 +373,8 @@ fn an_out_of_space_error_while_syncing_a_recycled_file_is_fatal() {
     .expect("invariants hold");
 }
 
-/// Appends until the ring is full, then waits for the journal to become idle. Returns the number of entries
-/// added.
+/// Appends until an entry is rejected, then waits for the journal to become idle. Returns the number of
+/// entries added.
 async fn fill(journal: &Journal<SimDisk>, model: &SharedModel) -> usize {
     let mut count = 0;
     while let Ok(entry) =
