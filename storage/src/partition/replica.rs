@@ -117,7 +117,7 @@ impl<D: Disk> PartitionLog<D> {
         self.inner.state.borrow().high_watermark_mode == HighWatermarkMode::Replicated
     }
 
-    /// Takes the log offline because it contradicts the leader's.
+    /// Takes the log offline, because it contradicts the leader's, is damaged or cannot store a batch.
     pub fn take_offline(&self, reason: &str) {
         self.inner.take_offline(reason);
     }
@@ -142,8 +142,8 @@ impl<D: Disk> PartitionLog<D> {
         Ok(())
     }
 
-    /// The offset at which the locally stored batches begin. At or below the log start offset, which may be
-    /// inside a batch.
+    /// The offset at which the locally stored batches begin. At or below the local log start offset, which
+    /// may be inside a batch.
     pub fn first_batch_offset(&self) -> Offset {
         self.inner.state.borrow().first_batch_offset()
     }

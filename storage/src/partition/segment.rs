@@ -38,8 +38,8 @@ pub struct SegmentMeta {
     /// The broker's wall-clock time at the last append. After a restart, the file's modification time, which
     /// is set to this value if the records have no timestamps.
     pub modified_ms: i64,
-    /// Whether the file had another hard link, from a backup, when the store was opened. Such a file is never
-    /// appended to.
+    /// Whether the file had another hard link, as from a backup or a stash, when the log was opened or
+    /// restored from its stash. Such a file is never appended to.
     pub is_hard_linked: bool,
     /// Whether the segment has a transaction index, whose file is rebuilt if it is missing. The file's
     /// contents are ignored for the active segment.
@@ -51,8 +51,8 @@ pub struct SegmentMeta {
     /// While a swap is prepared: the size of the file after the swap, or 0 if it is merged into an earlier
     /// one.
     pub size_after_swap: Option<u64>,
-    /// Distinguishes the files that have had this name since startup, because compaction and repair replace
-    /// files.
+    /// Distinguishes a file written by compaction or repair from the one that it replaced. 0 at startup and
+    /// for the active segment.
     pub revision: u64,
 }
 
@@ -211,7 +211,7 @@ mod tests {
     }
 
     #[test]
-    fn a_segment_without_timestamps_rolls_by_the_clock() {
+    fn a_segment_whose_first_batch_has_no_timestamp_rolls_by_the_wall_clock() {
         let config = LogConfig { segment_ms: 100, ..LogConfig::default() };
         let next = |max_timestamp, appended_ms| NextBatch {
             last_offset: Offset(10),

@@ -37,7 +37,8 @@ use crate::types::Offset;
 
 /// The maximum size of a read without read-ahead, unless a single batch is larger.
 const RANDOM_READ_BYTES_MAX: usize = 2 << 20;
-/// The minimum size of a read without read-ahead. Smaller reads cost the same.
+/// The minimum target size of a read without read-ahead, which may then be cut at a batch boundary. Smaller
+/// reads cost the same.
 const RANDOM_READ_BYTES_MIN: usize = 64 << 10;
 /// The read size for finding a batch header from the preceding index entry.
 const HEADER_SEARCH_BYTES: u64 = 8 << 10;

@@ -103,7 +103,7 @@ impl LogState {
         Ok(())
     }
 
-    /// The offset at which the locally stored batches begin. Never above the log start offset.
+    /// The offset at which the locally stored batches begin. Never above the local log start offset.
     pub(crate) fn first_batch_offset(&self) -> Offset {
         let first = self.segments.first().map(|segment| segment.base_offset);
         first.or(self.tail.first_offset()).unwrap_or(self.log_end).min(self.log_start)

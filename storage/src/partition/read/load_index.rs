@@ -135,7 +135,8 @@ impl<D: Disk> LogInner<D> {
         };
         let base = segment.base_offset;
         let scanned = scan_batches(&file, from, end_position, |position, batch| {
-            // Skip a batch whose offset is outside the segment. Reading it reports the damage.
+            // Skip a batch that starts below the segment or has a negative last offset delta. Reading it
+            // reports the damage.
             let is_within = batch.base_offset() >= base.0 && batch.last_offset_delta() >= 0;
             if is_within && index.last_offset_entry().is_none_or(|e| (e.position as u64) < position) {
                 index.add_batch(base, IndexedBatch::new(position, batch), interval);

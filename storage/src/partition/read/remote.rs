@@ -117,7 +117,7 @@ impl<D: Disk> PartitionLog<D> {
         let Poll::Ready(Reader { downloads, id, manifest }) = self.reader(local_start)? else {
             return Err(RemoteError::NoManifest.into());
         };
-        // At each level, only the first remaining part can include deleted records.
+        // Only the first extent, chunk and block that end after `start` can include deleted records.
         let mut extents = manifest.extents.iter().filter(|extent| extent.end > start);
         let Some(extent) = extents.next() else { return Ok(-1) };
         let mut largest = extents.map(|extent| extent.max_timestamp).fold(-1, i64::max);

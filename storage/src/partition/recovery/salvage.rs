@@ -130,7 +130,7 @@ impl<D: Disk> LogInner<D> {
     }
 
     /// Appends the batches that an earlier recovery could not replay, as far as they continue the log.
-    /// Returns the reason if some do not.
+    /// Returns the reason if it stops at a corrupt batch or a gap.
     pub(super) async fn replay_salvaged(&self) -> Result<Option<String>, RecoveryError> {
         // A gap that a skipped batch leaves must not pass for compaction, or its file would be removed.
         let mut has_skipped = false;
@@ -219,7 +219,8 @@ impl<D: Disk> LogInner<D> {
         }
         let end = self.state.borrow().log_end.0;
         for (path, bytes) in self.read_salvaged().await? {
-            // Replay skips batches with an older leader epoch than the log's, but no checksum covers either.
+            // Replay skips batches with an older leader epoch than the log's, but either epoch may be
+            // corrupt, because batch checksums do not cover it.
             if iter_batches(&bytes).map_while(Result::ok).any(|batch| batch.base_offset() >= end) {
                 tracing::warn!(target: LOGGER, path = %path.display(), "salvaged batches do not continue the log; keeping the file as *.salvaged.lost");
                 self.rename_with_suffix(|name| path.ends_with(name), LOST_SUFFIX).await?;

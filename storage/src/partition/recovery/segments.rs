@@ -43,8 +43,8 @@ pub(crate) struct RecoveryFindings {
     recent_epochs: [Option<EpochEntry>; 2],
 }
 
-/// The minimum size of a batch that is compared with its summary in the journal. Skipping smaller batches
-/// bounds the memory use of recovery.
+/// The minimum size of a batch that is compared with its summary in the journal, unless `large_batch_bytes`
+/// is lower. Skipping smaller batches bounds the memory use of recovery.
 const SUMMARY_BATCH_BYTES_MIN: usize = 4096;
 
 /// The inputs to a log's recovery, besides its checkpoint and files.
@@ -75,7 +75,8 @@ pub(crate) enum ShutdownKind {
 
 /// Why a partition cannot be opened.
 pub(crate) enum RecoveryError {
-    /// The partition is damaged and goes offline. Other partitions are unaffected.
+    /// The partition is damaged. It goes offline, or is quarantined and replicated again. Other partitions
+    /// are unaffected.
     Damaged(String),
     /// A disk error, which fails the whole store.
     Storage(StorageError),

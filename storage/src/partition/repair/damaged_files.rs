@@ -133,7 +133,7 @@ impl<D: Disk> ShardStore<D> {
     }
 
     /// Accepts the loss of an incomplete log's tail, and appends the salvaged batches that follow the lost
-    /// records. Used for a partition's only replica.
+    /// records. Called on the leader, at an operator's request.
     ///
     /// # Errors
     /// As [`resume_incomplete`](Self::resume_incomplete).

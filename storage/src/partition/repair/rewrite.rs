@@ -30,8 +30,8 @@ const WRITE_BYTES: usize = 256 << 10;
 /// The result of fetching records from other replicas.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum RepairFetch {
-    /// All batches from the requested offset up to `next_offset`. Empty if compaction or retention has
-    /// removed them.
+    /// All batches from the requested offset up to `next_offset`. Empty if the source has a gap there, as
+    /// after compaction or an accepted loss.
     Records {
         /// Whole batches.
         batches: Bytes,
