@@ -13,8 +13,8 @@ pub enum PlantedBug {
     AckBeforeSync,
     /// The high watermark is computed over the committed ISR, ignoring proposed members.
     HighWatermarkIgnoresPendingIsr,
-    /// A new follower truncates to its high watermark (Kafka before KIP-101). Implemented in the engine,
-    /// because the replica state machine cannot do it.
+    /// A new follower truncates to its high watermark (Kafka before KIP-101). The engine or the replica model
+    /// triggers it, because the replica state machine does not do so by itself.
     TruncateToHighWatermark,
     /// A follower accepts batches from a former leader.
     StaleLeaderAccepted,
@@ -39,7 +39,7 @@ pub enum PlantedBug {
     /// A restarted replica follows the leader from stale metadata, although its log has a later epoch.
     RestartForgetsEpoch,
     /// A leader does not report its epoch before the first append in it, so consumers at the log end treat
-    /// their positions as lost (KIP-320). Implemented in the engine.
+    /// their positions as lost (KIP-320). Implemented in the simulator.
     EmptyEpochNotReported,
     /// The engine acknowledges a batch to the producer as soon as the leader has appended it.
     ProduceAckBeforeCommit,

@@ -97,8 +97,8 @@ pub(crate) struct LogFields {
     /// The committed offset according to replication. The high watermark reaches it once it is also durable
     /// locally.
     pub committed_end: Offset,
-    /// All batches below this offset can be read from segment files. Later ones are in memory and in the
-    /// journal.
+    /// All batches below this offset can be read from segment files or retained journal files. Later ones are
+    /// in memory.
     pub written_end: Offset,
     pub leader_epochs: LeaderEpochCache,
     /// Producers as of the log end.
@@ -108,13 +108,13 @@ pub(crate) struct LogFields {
     /// None in a log without transactions.
     pub transactions: Option<Box<Transactions>>,
     pub tail: Tail,
-    /// The segments in offset order; the last one is active. Empty until the first flush.
+    /// The segments in offset order; the last one is active. Empty until the first segment is created.
     pub segments: Vec<SegmentMeta>,
     /// Index of the active segment, possibly only of its later part.
     pub active_index: SegmentIndex,
     /// The preallocated length of the active segment's file, in bytes.
     pub preallocated: u64,
-    /// Bytes of batches that are not in segment files.
+    /// The size of the batches from `written_end` on, in bytes.
     pub unwritten_bytes: u64,
     /// The log is compacted below this offset: each key occurs only once.
     pub clean_end: Offset,
@@ -133,15 +133,16 @@ pub(crate) struct LogFields {
     pub unsynced: UnsyncedRecords,
     /// The commit that last touched this log.
     pub last_commit: u64,
-    /// Recovery ignores the log's journal entries up to this commit. 0 if the log was never truncated or
-    /// recreated.
+    /// Recovery ignores the log's journal entries up to this commit. Set when the log is truncated,
+    /// recreated, reset or moved.
     pub replay_after_commit: u64,
     /// Whether a batch was appended after a gap. If so, recovery may not accept all segment data past the
     /// checkpoint.
     pub has_gaps: bool,
     /// Whether a truncation is in progress, during which appends are rejected.
     pub is_truncating: bool,
-    /// Whether the log is about to move to another directory, and rejects changes.
+    /// Whether the log rejects changes because its replica does not run on this shard, for example at the end
+    /// of a move to another directory.
     pub is_sealed: bool,
     /// Whether the directory and its metadata file exist.
     pub has_directory: bool,
@@ -588,7 +589,7 @@ impl LogState {
         log.check_invariants();
     }
 
-    /// Records that all changes are in synced segments and in the checkpoint.
+    /// Records that all changes have been flushed, so the log is no longer dirty.
     pub(crate) fn on_flushed(&mut self) {
         self.log.is_dirty = false;
         self.log.large_batches.take_if(|large| large.is_idle());

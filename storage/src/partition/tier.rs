@@ -32,8 +32,8 @@ pub(crate) struct TieringState {
     pub eviction_due_end: Offset,
     /// Set during an eviction: the chunks below this offset have just been verified.
     pub verified_end: Offset,
-    /// Whether this leader was elected uncleanly and may lack records that the bucket has. The log serves no
-    /// requests until it has been compared with the catalog.
+    /// Whether this leader may lack records that the bucket has, after an unclean election, a topic clone or
+    /// a quorum recovery. The log serves no requests until it has been compared with the catalog.
     pub is_unverified: bool,
     pub cursors: Cursors,
     /// Whether the log is being filled from a restore point, during which it serves no requests.

@@ -2,9 +2,9 @@
 //! I/O.
 //!
 //! The last stable offset depends only on the log below the high watermark. It is the first offset of the
-//! oldest transaction that has no marker there, or else the high watermark. It is therefore the same on every
-//! replica, and moves back only if the high watermark does. A transaction whose marker is at or above the
-//! high watermark still counts as open.
+//! oldest transaction that has no marker there, or else the high watermark. It is therefore the same on all
+//! replicas with the same high watermark, and moves back only if the high watermark does. A transaction whose
+//! marker is at or above the high watermark still counts as open.
 //!
 //! When a transaction begins or ends at or above the high watermark, the producer's previous state is kept
 //! until the high watermark passes that offset, because a truncation may have to restore it.

@@ -27,8 +27,8 @@ impl LogState {
         self.log.is_truncating = true;
     }
 
-    /// Blocks segment reads before the truncation checkpoint is written. If the truncation fails,
-    /// `checkpoint` remains the log's checkpoint.
+    /// Blocks segment reads before the truncation checkpoint is written. `checkpoint` is preserved if the
+    /// log goes offline during the truncation.
     pub(crate) fn prepare_truncation(&mut self, checkpoint: PartitionCheckpoint) {
         let log = &mut self.log;
         assert_eq!(log.written_end, log.log_end, "everything is in segments");

@@ -124,7 +124,7 @@ impl LogState {
         log.check_invariants();
     }
 
-    /// Skips the journal entries up to `commit`, in which an earlier log of this partition was deleted.
+    /// Skips the journal entries up to `commit`, which belong to an earlier log of this partition.
     pub(crate) fn skip_journal_through(&mut self, commit: u64) {
         self.log.replay_after_commit = commit;
     }

@@ -55,7 +55,7 @@ pub struct AppendOutcome {
 }
 
 impl<D: Disk> PartitionLog<D> {
-    /// Appends a validated batch, and sets its offsets, leader epoch and append time in the journal's copy.
+    /// Appends a validated batch, and sets its offsets, leader epoch and append time in the stored copy.
     /// The batch is durable once the returned commit is. `validated` must describe `batch`.
     ///
     /// # Errors
@@ -266,7 +266,7 @@ fn check_txn_marker(
     }
 }
 
-/// The outcome for a batch that is already in the log.
+/// The outcome for a batch that is acknowledged as a duplicate, without being appended.
 fn duplicate_outcome(
     state: &LogState,
     (base_offset, last_offset): (Offset, Offset),

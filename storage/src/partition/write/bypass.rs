@@ -193,8 +193,8 @@ impl<D: Disk> LogInner<D> {
     }
 
     /// Writes durably to the segment until no large batch is pending, and releases the holds on their
-    /// commits. Also writes the batches that are currently only in memory, so that the segment is ready for
-    /// the next large batch.
+    /// commits. Also writes the log's unwritten journaled batches, so that the segment is ready for the next
+    /// large batch.
     pub(crate) async fn write_large_batches(&self) -> Result<(), StorageError> {
         let shared = &self.shared;
         let prepare_to = self.state.borrow().log_end;

@@ -18,7 +18,7 @@ use futures::lock::MutexGuard;
 use protocol::records::BatchView;
 use std::rc::Rc;
 
-/// The size of one write, unless a single batch is larger or the I/O limit is lower.
+/// The maximum size of one write in a flush, unless a single batch is larger or the I/O limit is lower.
 pub(crate) const WRITE_BYTES: usize = 512 << 10;
 /// The maximum size of a durable write, unless a single batch is larger. Larger than a commit, so that a log
 /// catches up while its appends still go through the journal.

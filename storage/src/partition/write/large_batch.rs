@@ -1,4 +1,6 @@
 //! The per-log state of batches that bypass the journal and are written directly to the segment. No I/O.
+//!
+//! Here, "large batch" also covers the small batches of a busy log, which take the same path.
 
 use crate::{
     disk::BLOCK,
@@ -40,7 +42,7 @@ pub(crate) struct LargeBatches {
     pending: VecDeque<PendingBatch>,
     /// The segment's last, partial block, which the next write must rewrite.
     last_block: Option<(SegmentEnd, Bytes)>,
-    /// The end of the log, if its last batch is a large one.
+    /// The planned end of the latest large batch, if known. Valid only while that batch ends the log.
     end: Option<LargeBatchEnd>,
     /// Whether the log is queued for direct writes, or they are in progress.
     is_queued: bool,
@@ -92,7 +94,7 @@ impl LargeBatches {
         commits
     }
 
-    /// Records that all batches are written, and the segment is ready for the next one.
+    /// Records that no direct write is pending, and the segment is ready for the next one.
     pub(crate) fn on_segment_prepared(&mut self) {
         (self.is_queued, self.rejected) = (false, None);
     }

@@ -163,7 +163,7 @@ impl<D: Disk> ShardStore<D> {
         let _lock = log.lock_flushed().await?;
         let _write_guard = log.lock_writes().await;
         log.state.borrow().check_available()?;
-        // The log is moving to another directory, and the copy may already be complete.
+        // The log may be moving to another directory, and the copy may already be complete.
         if log.state.borrow().is_sealed {
             return Err(ReadError::Deleted);
         }
