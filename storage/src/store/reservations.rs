@@ -55,8 +55,8 @@ pub(super) struct VolumeReservations {
 pub(crate) enum Purpose {
     /// Preallocation makes writes faster.
     FasterWrites,
-    /// A batch that no journal file can hold needs its space before it is retried. Exempt from the limit
-    /// until space is short.
+    /// A batch that no regular journal file can hold needs its space before it is retried. Exempt from the
+    /// limit until space is short.
     OversizedBatch,
 }
 

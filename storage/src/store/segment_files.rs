@@ -1,5 +1,5 @@
-//! An LRU cache of a shard's open segment files and of the indexes of closed segments, so that idle
-//! partitions hold no descriptor.
+//! An LRU cache of a shard's open segment files and of the indexes of closed segments, so that the number of
+//! descriptors does not grow with the number of partitions.
 //!
 //! More open files would not help: with 10,000 partitions, a flush round waits for its writes, not for files
 //! to be opened.

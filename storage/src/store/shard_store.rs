@@ -70,7 +70,7 @@ impl<D: Disk> ShardStore<D> {
     /// `data_dir` must exist and be locked ([`crate::data_dir::open`]).
     ///
     /// # Errors
-    /// A failing disk, damage that cannot be assigned to partitions, or a newer format.
+    /// A failing disk, unrecoverable corruption such as an invalid layout file, or a newer format.
     pub async fn open(
         disk: D,
         config: StoreConfig,
@@ -259,8 +259,8 @@ impl<D: Disk> ShardStore<D> {
         vec![async move { journal.run().await }.boxed_local(), segments.boxed_local(), cold, space]
     }
 
-    /// Adds an empty partition, or returns the existing one. This is cheap: the directory and files are
-    /// created by the first flush.
+    /// Adds a partition, or returns the existing one. If its directory already exists, the log is recovered
+    /// from it. Otherwise this is cheap: the directory and files are created by the first flush.
     ///
     /// # Errors
     /// A directory with that name belongs to another live topic, or the disk fails.

@@ -44,7 +44,8 @@ pub(crate) struct Counters {
     pub appended_bytes: Cell<u64>,
     pub flush_rounds: Cell<u64>,
     pub flushed_bytes: Cell<u64>,
-    /// Counted in whole blocks. A segment's last block counts each time it is written.
+    /// Counted in whole blocks, except for drained spans. A segment's last block counts each time it is
+    /// written.
     pub segment_written_bytes: Cell<u64>,
     /// Bytes of batches that were left in retained files.
     pub retained_bytes: Cell<u64>,
@@ -76,14 +77,14 @@ pub(crate) struct StoreFlags {
     /// The free space is needed for acknowledged data, so not even logs with
     /// [`LogConfig::uses_reserve`](crate::LogConfig) may grow.
     pub is_reserve_exhausted: Cell<bool>,
-    /// A flush ran out of space, and none has succeeded since. The file system may still report free space,
-    /// as with quotas.
+    /// A flush or a direct write ran out of space, and no round of the flusher has succeeded since. The file
+    /// system may still report free space, as with quotas.
     pub is_out_of_space: Cell<bool>,
     pub migrating: Cell<bool>,
     pub closing: Cell<bool>,
     /// The whole file system can be synced instead of each log.
     pub can_sync_all: Cell<bool>,
-    /// The last flush ran out of space, and is not retried before the next tick.
+    /// A flush or a direct write ran out of space, and is not retried before the next tick.
     pub flush_blocked: Cell<bool>,
     /// The file system has no hard links.
     pub cannot_retain: Cell<bool>,
@@ -151,9 +152,10 @@ pub(crate) struct Shared<D: Disk> {
     pub flusher_wakeup: Notify,
     /// Wakes the tasks that wait for cache or journal capacity.
     pub capacity_available: Notify,
-    /// Wakes the tasks that wait for a swap of segment files to complete.
+    /// Wakes the tasks that wait for a swap of segment files or a truncation to complete.
     pub swap_completed: Notify,
-    /// Held while changing segment files: by the flusher, retention, deletion and compaction.
+    /// Serializes flushes, retention, deletion, compaction and other maintenance of segment files. Direct
+    /// writes and background draining take only the log's write lock.
     pub maintenance: futures::lock::Mutex<()>,
     pub throttle: Throttle,
     /// The observer of commits, such as replication.
@@ -166,9 +168,10 @@ pub(crate) struct Shared<D: Disk> {
     pub freeze_notify: Notify,
     /// Wakes the tasks that wait for a log's write lock.
     pub write_lock_released: Notify,
-    /// Partitions that recovery found in the journal, but that have been reassigned to other brokers.
+    /// Partitions that recovery found in the journal or in retained files, but that have been reassigned to
+    /// other brokers.
     pub moved: RefCell<BTreeSet<TopicIdPartition>>,
-    /// The number of directories in `strays/` at the last scan.
+    /// The number of partition directories in `strays/` at the last scan.
     pub stray_partitions: Cell<usize>,
     /// The downloads from tiered storage. `None` if the broker has no bucket.
     pub downloads: RefCell<Option<Rc<crate::remote::Downloads>>>,
@@ -333,8 +336,7 @@ impl<D: Disk> Shared<D> {
         self.retained.changed.notify_all();
     }
 
-    /// Wakes tiered storage if the topic is or was tiered. Called when a log is created, or its config or
-    /// leader changes.
+    /// Wakes tiered storage if the topic is or was tiered. Called when a log's config or leadership is set.
     pub(crate) fn notify_tiering(&self, config: &crate::LogConfig) {
         if config.was_ever_tiered() {
             self.tiering_changed.wake();

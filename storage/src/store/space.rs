@@ -23,7 +23,7 @@ const RELEASE_TIMEOUT_MS: i64 = 5_000;
 /// Tracks the space that a shard has used since it last measured the free space.
 #[derive(Default)]
 pub(crate) struct SpaceUsage {
-    /// Bytes appended or preallocated since the store was opened.
+    /// Bytes appended, preallocated or drained from retained files since the store was opened.
     used_bytes: Cell<u64>,
     /// `used_bytes` when the last measurement began.
     measured_at_bytes: Cell<u64>,

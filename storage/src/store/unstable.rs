@@ -7,8 +7,9 @@ use crate::{disk::Disk, store::shard_store::ShardStore, types::TopicIdPartition}
 pub struct UnstablePartition {
     pub id: TopicIdPartition,
     /// The start of the oldest open transaction, in milliseconds since the Unix epoch: the time at which its
-    /// first batch was appended here or, if it was open at startup or a truncation, the timestamp of its last
-    /// batch then. `None` if that batch has no timestamp, or every transaction already has a marker.
+    /// first batch was appended here. If it was open at startup or a truncation, the timestamp of one of its
+    /// batches, or the startup time if its first batch was replayed from the journal. `None` if the timestamp
+    /// is missing, or every transaction already has a marker.
     pub open_since_ms: Option<i64>,
     /// The high watermark minus the last stable offset.
     pub last_stable_offset_lag: i64,

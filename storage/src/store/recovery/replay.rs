@@ -4,16 +4,16 @@
 //! 1. The checkpoints give the offset up to which each partition is durable in segments. Later segment data
 //!    is verified by CRC and accepted as far as it continues the log. A partition that the journal records as
 //!    deleted is opened without its former files and entries.
-//! 2. Journal entries are applied in commit order. Batches that a log already has are skipped. A gap marks
-//!    the log as incomplete, or takes it offline in format version 1.
-//! 3. If the replayed data fits in memory, it stays cached, journaled and dirty as if it had just been
-//!    appended, and is left to the flusher: with thousands of partitions, flushing takes longer than all the
-//!    rest. If there is too much, or if the journal is damaged or long, everything is flushed and synced
-//!    immediately.
+//! 2. Journal entries are applied in commit order. Batches that a log already has are skipped. An unexpected
+//!    gap marks the log as incomplete, or takes it offline in format version 1.
+//! 3. The replayed data is flushed and synced whenever it fills half of the cache. The remainder stays
+//!    cached, journaled and dirty as if it had just been appended, and is left to the flusher: with thousands
+//!    of partitions, flushing takes longer than all the rest. If the journal is damaged or long, the
+//!    remainder is flushed and synced immediately too.
 //! 4. The checkpoints are rewritten, and the flushed commits are released from the journal. After a crash,
 //!    recovery starts over.
 //!
-//! The work is bounded by the size of the journal's ring, not by the data.
+//! Unless files are lost or damaged, the work is bounded by the size of the journal's ring, not by the data.
 
 use super::journal_summary::JournalSummary;
 use crate::data_dir::FormatVersion;

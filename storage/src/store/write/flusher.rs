@@ -53,8 +53,8 @@ pub(crate) async fn run<D: Disk>(
         if !shared.is_stopping() && !shared.needs_flush() {
             continue;
         }
-        // Unless under pressure, only one shard at a time flushes many logs: a commit would otherwise wait
-        // behind the new inodes and the syncs of all shards.
+        // While commits are frequent, only one shard at a time flushes many logs, unless under pressure: a
+        // commit would otherwise wait behind the new inodes and the syncs of all shards.
         let has_many_logs =
             shared.dirty.borrow().len() >= shared.config.group_sync_min_logs && !shared.is_retaining();
         let urgent = shared.flusher_wakeup.wait_until(|| shared.is_stopping() || shared.is_under_pressure());

@@ -162,8 +162,8 @@ async fn sync<D: Disk>(shared: &Shared<D>, written: Option<Rc<D::File>>) -> Resu
 }
 
 impl<D: Disk> LogInner<D> {
-    /// Whether the log has only a little unflushed data in the commits up to `up_to`, and no large batches
-    /// that block a commit or await cleanup.
+    /// Whether the log has only a little unflushed data in the commits up to `up_to`, and has had no direct
+    /// writes, which can block a commit, since it was last fully flushed.
     fn can_join_group(&self, up_to: u64) -> bool {
         let state = self.state.borrow();
         let mut bytes = 0;

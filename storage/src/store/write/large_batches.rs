@@ -13,10 +13,10 @@
 //! logs are written concurrently.
 //!
 //! If the segment is not ready (it does not exist, is due to roll, or has no reserved space), the batch goes
-//! through the journal, and the log is prepared for the next one. A batch that no journal file can hold is
-//! rejected instead, and the log is prepared for its retry. If the disk is full, a held commit waits until
-//! there is space. The predicted segment position affects only speed: if it turns out wrong, the bytes are
-//! copied.
+//! through the journal, and the log is prepared for the next one. A batch that no regular journal file can
+//! hold is rejected instead, and the log is prepared for its retry. If the disk is full, a held commit waits
+//! until there is space. The predicted segment position affects only speed: if it turns out wrong, the bytes
+//! are copied.
 //!
 //! Under load, the small batches of a [busy](crate::partition::write::backlog) log take the same path with
 //! [`JournalBypass::Always`](crate::store::JournalBypass). They wait until the previous commit is durable,
