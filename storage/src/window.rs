@@ -31,7 +31,7 @@ pub struct Window {
 
 #[derive(Debug, Default)]
 struct History {
-    /// The size that last delayed commits, and the backoff that followed.
+    /// The size that last delayed commits, and the current backoff.
     failure: Option<(usize, usize)>,
     /// The number of samples with demand that must pass before the window may grow.
     hold_samples: usize,

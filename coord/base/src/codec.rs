@@ -17,7 +17,7 @@ use uuid::Uuid;
 /// The version of the framing of metadata entries.
 pub const ENTRY_VERSION: u8 = 1;
 
-/// Why an entry of the metadata log could not be decoded.
+/// Why a metadata entry, a znode record, or a record or message of the quorum could not be decoded.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum RecordError {
     /// The entry ends in the middle of a field, or a length points beyond its end.
@@ -35,7 +35,7 @@ pub enum RecordError {
         what: &'static str,
         extra: usize,
     },
-    /// The entry's framing has a newer version.
+    /// The entry's framing has an unknown version.
     #[error(
         "metadata entry has format version {0}, but this broker supports up to {max}: it was written by a newer broker",
         max = ENTRY_VERSION

@@ -3,7 +3,7 @@
 //!
 //! The host appends the records of each [`Output`] as one batch, replays them, and sends the replies once
 //! everything appended so far is committed. A crash therefore never undoes a change that a client has
-//! observed.
+//! observed. An oversized output that has only tombstones is split into several batches.
 
 use std::convert::Infallible;
 
@@ -53,8 +53,8 @@ pub struct RequestContext<'a> {
     pub token: ReplyToken,
 }
 
-/// The effects of a call. The host appends the records as one batch and replays them, then sends the replies
-/// and messages once everything appended is committed.
+/// The effects of a call. The host appends and replays the records, then sends the replies and messages once
+/// everything appended is committed.
 #[derive(Debug)]
 #[must_use = "records have to be appended, and replies sent"]
 pub struct Output<Record, Reply, Message = Infallible> {
@@ -183,7 +183,7 @@ pub trait Coordinator: Sized + 'static {
     /// afterwards.
     fn tick(&mut self, now: Now) -> OutputOf<Self>;
 
-    /// Called instead of replaying when an output's records could not be appended. Converts its replies to
-    /// errors. The host handles the result like any other output.
+    /// Called instead of replaying when an output's records could not be appended. Fails the affected
+    /// requests. The host handles the result like any other output.
     fn on_append_rejected(&mut self, output: OutputOf<Self>, code: ErrorCode, now: Now) -> OutputOf<Self>;
 }

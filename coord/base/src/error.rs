@@ -78,8 +78,8 @@ pub enum CoordError {
     /// The change is based on a stale partition epoch (INVALID_UPDATE_VERSION).
     #[error("The given update version was invalid.")]
     InvalidPartitionEpoch,
-    /// A replica of the proposed ISR is fenced, is shutting down or has a stale broker epoch
-    /// (INELIGIBLE_REPLICA).
+    /// A replica of the proposed ISR is unavailable (fenced or shutting down, for example), is damaged, or
+    /// has a stale broker epoch (INELIGIBLE_REPLICA).
     #[error("The new ISR contains at least one ineligible replica.")]
     IneligibleReplica,
     /// Only a newer controller can handle the request (NOT_CONTROLLER).
@@ -118,7 +118,8 @@ pub enum CoordError {
     /// Topics cannot change during a restore (LEADER_NOT_AVAILABLE).
     #[error("The cluster is being restored from its bucket.")]
     Restoring,
-    /// A voter's data directory differs from the one it registered (INVALID_VOTER_KEY).
+    /// A node's directory id differs from the registered one, or the node to add as a voter is not an
+    /// observer (INVALID_VOTER_KEY).
     #[error("{0}")]
     InvalidVoterKey(String),
     /// The voter is in the quorum already (DUPLICATE_VOTER).

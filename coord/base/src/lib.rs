@@ -2,7 +2,7 @@
 //!
 //! | module | owns |
 //! |---|---|
-//! | [`types`], [`names`] | identifiers that must not be swapped; the rules for topic names |
+//! | [`types`], [`names`] | newtypes for identifiers; the rules for topic names |
 //! | [`error`] | why a command was rejected, with Kafka's error code for each reason |
 //! | [`codec`] | the primitive types of stored records and of messages between nodes |
 //! | [`pattern`] | regular expressions that match names |

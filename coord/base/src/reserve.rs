@@ -67,7 +67,7 @@ struct Account {
 #[derive(Debug)]
 struct GroupCharge {
     added: usize,
-    /// The smallest size that the group has had since the principal first added to it.
+    /// The smallest observed size of the group since the principal first added to it.
     baseline: usize,
 }
 
@@ -181,7 +181,7 @@ mod tests {
     fn principals_that_did_not_fill_the_pool_share_a_bounded_reserve() {
         let mut pool = Pool::default();
         assert_eq!((pool.fill("greedy"), pool.fill("ANONYMOUS")), (LIMIT, 0));
-        // Existing entries grow without an admission check.
+        // Existing entries may grow beyond the limit without using the reserve.
         pool.used += LIMIT / 2;
         let added: Vec<usize> = (0..9).map(|number| pool.fill(&number.to_string())).collect();
         assert_eq!((&added[..8], added[8]), (&[ALLOWANCE; 8][..], 0));

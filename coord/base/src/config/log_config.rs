@@ -14,8 +14,8 @@ use super::topic::{MIGRATION_SOURCE, topic_config};
 /// Resolves a topic's log config from its overrides, the broker-level defaults and the built-in defaults, in
 /// that order.
 ///
-/// Values were validated when they were set. One that still fails to parse, because a newer release wrote it,
-/// falls back to the built-in default.
+/// Values were validated when they were set. A number that still fails to parse, because a newer release
+/// wrote it, falls back to the built-in default, or to -1 in the tiering config.
 pub fn log_config(topic_configs: &BTreeMap<String, String>, defaults: &TopicDefaults) -> LogConfig {
     let values = EffectiveValues { topic_configs, defaults };
     let fallback = LogConfig::default();

@@ -59,8 +59,8 @@ pub struct EffectiveConfig {
     pub value: String,
     pub source: ConfigSource,
     /// All configured values in order of precedence, ending with the built-in default. As in Kafka, the
-    /// built-in default is omitted if the config has no broker property, or if it belongs to a property in a
-    /// coarser unit (`log.retention.hours`) and the property in the finest unit is not set.
+    /// built-in default is omitted if the config has no broker property, or if it has several and the first
+    /// (such as `log.retention.ms`) is not set.
     pub synonyms: Vec<Synonym>,
 }
 

@@ -1,4 +1,4 @@
-//! The configs of the group coordinator, with the defaults of Kafka 4.1.
+//! The configs of the group coordinator, with Kafka's defaults.
 
 use storage::planted::Planted;
 
@@ -79,7 +79,7 @@ pub struct GroupCoordinatorConfig {
     pub group_share_max_size: i32,
     /// `group.streams.max.size`: the maximum number of members of a streams group.
     pub group_streams_max_size: i32,
-    /// Defaults and ranges of the other numeric group configs.
+    /// Defaults and ranges of the group configs in `BOUNDED`.
     pub bounded: [BoundedConfig; BOUNDED.len()],
     /// `offsets.retention.minutes`: the retention of the offsets of an empty group or an unsubscribed topic.
     pub offsets_retention_minutes: i32,

@@ -2,7 +2,7 @@
 //!
 //! Dead letters copy records from whatever topics the group consumes, now or later. The client that names the
 //! dead-letter topic is therefore stored with the group's configs, and every copy is authorized as that
-//! client.
+//! client. A client with ALTER on the cluster is unrestricted, and is not stored.
 //!
 //! ```text
 //! owner := address | for the principal's name and each alias: " " | length in bytes | ":" | name
