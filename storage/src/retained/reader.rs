@@ -1,7 +1,8 @@
 //! Reads a segment through its spans.
 //!
-//! If a retained file is damaged, the bytes are read from the segment, which may have them from an
-//! interrupted drain. If it does not, the batch's checksum fails and the segment is repaired as usual.
+//! If a retained file is missing, truncated or unreadable, or its index is damaged, the bytes are read from
+//! the segment, which may have them from an interrupted drain. If it does not, the batch's checksum fails and
+//! the segment is repaired as usual.
 
 use std::ops::Range;
 use std::rc::Rc;

@@ -234,7 +234,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_is_overdue_when_it_is_mostly_dead_or_has_held_deleted_records_for_long() {
+    fn a_file_becomes_overdue_sooner_with_deleted_records_and_soonest_when_mostly_dead() {
         let mut table = SpanTable::default();
         table.add(
             1,

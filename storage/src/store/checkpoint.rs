@@ -122,7 +122,7 @@ pub(crate) struct Checkpoints {
     pub has_records: bool,
     /// Whether the downgrade guard is present; see [`RecordBuilder::put_downgrade_guard`].
     pub has_downgrade_guard: bool,
-    /// Whether the journal shows that checkpoint records are missing. A log without a checkpoint may then
+    /// Whether checkpoint records are known to be missing or corrupt. A log without a checkpoint may then
     /// have had data.
     pub are_lost: bool,
     /// The last journal commit that the checkpoints cover; see [`coverage_record`].

@@ -176,7 +176,7 @@ fn snapshot<D: Disk>(
         let state = log.state.borrow();
         let checkpoint = match &state.availability {
             Availability::Online => PartitionCheckpoint::from_state(&state),
-            // Preserve the last checkpoint from before the log went offline, as evidence.
+            // Keep the checkpoint from before the log went offline: the next start recovers from it.
             Availability::Offline(_) => match &state.last_checkpoint {
                 Some(previous) => (**previous).clone(),
                 None => continue,

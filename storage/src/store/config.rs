@@ -22,8 +22,8 @@ pub enum TopicStatus {
     Tiered,
     /// The deletion of the topic is recorded, so the data may be deleted.
     Deleted,
-    /// The partition is unknown to the metadata. Its data is moved to `strays/`, where only an operator
-    /// deletes it.
+    /// The partition is unknown to the metadata, or assigned to an offline data directory of this broker. Its
+    /// data is moved to `strays/`, where only an operator deletes it.
     Unknown,
 }
 
@@ -103,7 +103,8 @@ pub struct StoreConfig {
     /// A flush round with at least this many logs syncs the whole file system, where supported, instead of
     /// each segment.
     pub group_sync_min_logs: usize,
-    /// The maximum number of logs in a flush round.
+    /// The maximum number of logs in a flush round. Does not apply to explicit flushes, or to rounds that
+    /// retain a journal file.
     pub max_round_logs: usize,
     /// The maximum number of cached open segment files. Writers and recovery may briefly open up to as many
     /// again.
@@ -115,7 +116,8 @@ pub struct StoreConfig {
     /// Data that has been in the journal this long is flushed even if the space is not needed.
     pub idle_flush_ms: i64,
     /// The directory in which recovery saves the journaled batches of partitions that are not assigned to the
-    /// store. With `None`, `topic_status` decides whether they are dropped or preserved.
+    /// store, unless their topic is deleted. With `None`, `topic_status` decides whether they are dropped or
+    /// preserved.
     pub strays: Option<PathBuf>,
     /// Whether an earlier start opened all shards, so that absent checkpoints must have been lost.
     pub was_opened: bool,
@@ -202,7 +204,7 @@ impl PartitionSpec {
 /// The outcome of opening a store.
 #[derive(Debug, Clone, Default)]
 pub struct RecoveryReport {
-    /// Whether the store had been shut down cleanly: nothing had to be replayed.
+    /// Whether the store had been shut down cleanly: nothing had to be replayed. False if `is_migrating`.
     pub was_clean: bool,
     /// Whether the number of shards has changed; the broker calls
     /// [`crate::store::ShardStore::finish_migration`] once all shards are open.
@@ -261,7 +263,7 @@ pub struct StoreStats {
     pub is_bypassing_journal: bool,
     /// Bytes of batches that were left in retained journal files instead of being copied.
     pub retained_bytes: u64,
-    /// The part of `retained_bytes` that is still in retained files.
+    /// Bytes of batches that are still in retained files, including those retained before this start.
     pub undrained_bytes: u64,
     /// Retained journal files.
     pub retained_files: usize,
@@ -269,7 +271,7 @@ pub struct StoreStats {
     pub recycled_segments: u64,
     /// Bytes of commits written to the journal, in whole blocks.
     pub journal_written_bytes: u64,
-    /// Segment files synced.
+    /// Syncs of a segment file, or of the whole file system.
     pub segment_syncs: u64,
     /// Reads served from the tail cache.
     pub cache_reads: u64,
@@ -283,7 +285,7 @@ pub struct StoreStats {
     pub read_ahead_hits: u64,
     /// Bytes that were read ahead and evicted unread.
     pub read_ahead_wasted_bytes: u64,
-    /// Logs that lack records or have a corrupt segment.
+    /// Logs with damage, such as missing records or a corrupt segment, or a repair not yet checkpointed.
     pub damaged_partitions: usize,
     /// Bytes verified by scrubbing.
     pub scrubbed_bytes: u64,
@@ -305,7 +307,7 @@ pub struct StoreStats {
     pub is_low_on_space: bool,
     /// The free space of the file system at the last measurement.
     pub free_bytes: u64,
-    /// Space that preallocated segments and spare files hold without records.
+    /// Disk space used by spare files and by the preallocated ends of segments.
     pub reserved_bytes: u64,
     /// The fraction of the journal's maximum size that holds unflushed data, from 0 to 1.
     pub journal_used_ratio: f64,

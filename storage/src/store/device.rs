@@ -1,8 +1,9 @@
 //! The limits that the shards on one disk share, because the background I/O of each delays the commits of
 //! all.
 //!
-//! The I/O limits are not needed for correctness. A shard proceeds without its permit when it runs out of
-//! journal space or closes, so a stalled shard cannot stop the others.
+//! The I/O limits are not needed for correctness, and a stalled shard cannot stop the others. Reads and
+//! writes proceed without a permit after a timeout, writes and flush rounds when the shard's journal or cache
+//! is filling up, and all of them when the shard closes.
 
 use super::reservations::VolumeReservations;
 use crate::{

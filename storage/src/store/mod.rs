@@ -14,7 +14,7 @@
 //! | `unstable` | logs with open transactions |
 //! | `disk_gates`, `device` | limits on background I/O, for one shard and for all shards on a disk |
 //! | `space` | free disk space, and the reserve |
-//! | `reservations` | the limit on space that is held without records, and its release |
+//! | `reservations` | the limit on preallocated space and spare files, and their release |
 //! | `format` | the format version, and the guard against older releases |
 //! | `move_out`, `move_in` | copying a log to another data directory, and adopting it there |
 

@@ -91,8 +91,8 @@ impl<D: Disk> ShardStore<D> {
         &self.shared.disk
     }
 
-    /// Abandons a copy in this store's data directory. If its partition is unknown to the metadata, the copy
-    /// is moved to `strays/` instead of being deleted, because the original may be gone.
+    /// Abandons a copy in this store's data directory. If its partition's status is `Unknown`, the copy is
+    /// moved to `strays/` instead of being deleted, because the original may be gone.
     ///
     /// # Errors
     /// [`StorageError::Disk`].

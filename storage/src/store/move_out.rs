@@ -28,7 +28,8 @@ const PIECE_BYTES: u64 = 256 << 10;
 /// Why a log cannot be moved.
 #[derive(Debug, thiserror::Error)]
 pub enum MoveError {
-    /// The log is deleted, offline or damaged, has a stash, or has a missing or short file in the last pass.
+    /// The log is deleted, offline or damaged, has a stash (a copy kept while it is replicated again), or has
+    /// a missing or short file in the last pass.
     #[error("the replica is deleted or damaged")]
     NotMovable,
     #[error("the move was cancelled")]

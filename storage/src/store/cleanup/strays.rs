@@ -241,7 +241,7 @@ pub async fn move_unassigned_to_strays<D: Disk>(
     Ok(moved)
 }
 
-/// A directory name for a partition whose topic name is unknown, as in the journal.
+/// A directory name for a partition whose topic name is unknown. Journal entries have only the topic id.
 pub(crate) fn name_by_id(id: TopicIdPartition) -> String {
     format!("{}-{}", protocol::uuid_text(id.topic_id), id.partition)
 }

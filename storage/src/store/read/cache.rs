@@ -22,9 +22,10 @@ struct CachedCommit {
     location: Option<(FileSeq, u32)>,
     /// Batches that bypassed the journal. The commit holds only references to them.
     large_batches: Vec<BypassedBatch>,
-    /// The memory charged for `data` and `large_batches`: the full capacity of their buffers.
+    /// The memory charged for `data` and `large_batches`: the full capacity of a dedicated buffer, or their
+    /// share of a shared one.
     charged_bytes: usize,
-    /// Logs with a batch in this commit, each once.
+    /// Logs with a batch or a new log start offset in this commit, each once.
     touched: Vec<LogIndex>,
 }
 
@@ -96,8 +97,8 @@ pub struct CommitCache {
 }
 
 impl CommitCache {
-    /// Records that `log` has a batch in commit `seq`. Sequence numbers must not decrease, and each log is
-    /// recorded once per commit.
+    /// Records that commit `seq` changes `log`. Sequence numbers must not decrease, and each log is recorded
+    /// once per commit.
     pub fn touch(&mut self, seq: u64, log: LogIndex) {
         match self.commits.back_mut() {
             Some(c) if c.seq == seq => c.touched.push(log),

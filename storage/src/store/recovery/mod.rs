@@ -3,8 +3,8 @@
 //! | module | subject |
 //! |---|---|
 //! | `replay`, `journal_summary` | rebuilding the logs from checkpoints, segments and the journal |
-//! | `layout` | generations of shards |
-//! | `spans` | copying retained files to segments at startup |
+//! | `layout` | the shard layout, and migration to another number of shards |
+//! | `spans` | data in retained files that the store's logs cannot use directly |
 //! | `moved` | leftover data of reassigned partitions |
 
 mod journal_summary;
