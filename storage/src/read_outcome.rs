@@ -12,7 +12,7 @@ pub struct ReadOutcome {
     pub slices: Few<Bytes>,
     /// Sum of the slices' lengths.
     pub bytes: usize,
-    /// The offset for the next read: the end of the last batch or, if there is none, the requested offset or
-    /// the end of a skipped gap.
+    /// The offset for the next read: the end of the last batch, or the requested offset if there is none. If
+    /// a gap after that offset was skipped, the end of the gap.
     pub next_offset: Offset,
 }

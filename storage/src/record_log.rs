@@ -121,8 +121,8 @@ impl<D: Disk> RecordLog<D> {
 
     /// Appends `records` as one atomic group, which is durable when this returns `Ok`.
     ///
-    /// After an error, or if the future is dropped, the log rejects appends until it is reopened. Running out
-    /// of space while growing the file is the exception: the append can be retried.
+    /// After an I/O error, or if the future is dropped, the log rejects appends until it is reopened. Running
+    /// out of space while growing the file is the exception: the append can be retried.
     pub async fn append<R: AsRef<[u8]>>(&mut self, records: &[R]) -> Result<(), StorageError> {
         self.check_not_poisoned()?;
         if records.is_empty() {
@@ -335,7 +335,7 @@ fn group_at(bytes: &[u8]) -> Option<(u64, usize)> {
     (u32_at(header, 20)? == group_checksum(group)).then_some((sequence, len))
 }
 
-/// Decodes the records of a log file, for tools. `path` is used only in errors.
+/// Decodes the records from the content of a log file. `path` is used only in errors.
 ///
 /// # Errors
 /// The file is corrupt or has an unsupported format version.
@@ -343,7 +343,7 @@ pub fn decode_file(path: &Path, content: &Bytes) -> Result<Vec<Bytes>, StorageEr
     Ok(parse(path, content)?.0)
 }
 
-/// Encodes `records` as a complete log file, for tools.
+/// Encodes `records` as the content of a complete log file.
 ///
 /// # Errors
 /// A record is too large.

@@ -1,5 +1,5 @@
 //! The object store interface of tiered storage, and the names of objects. Objects are immutable, and a name
-//! is reused only to upload the records of a damaged chunk again:
+//! is reused only for the same data, as when a damaged chunk is uploaded again:
 //!
 //! ```text
 //! chunks/<clone family>/<partition>/<generation>/<writer>-<nonce>
@@ -28,7 +28,7 @@ pub enum RemoteError {
     Request {
         /// The operation as a verb, such as "write".
         action: &'static str,
-        /// The name of the object.
+        /// The name of the object, or of the listed directory.
         name: String,
         /// The error message of the object store or its client.
         cause: String,

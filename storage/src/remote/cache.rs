@@ -1,7 +1,7 @@
 //! A memory-bounded cache of downloaded values. Performs no I/O.
 //!
 //! A value's memory is reserved before its request starts, and the value is *pinned* until it is read or
-//! abandoned. Unpinned values are evicted in LRU order.
+//! abandoned, or readers wait for memory. Unpinned values are evicted in LRU order.
 
 use std::collections::BTreeMap;
 use std::task::Poll;

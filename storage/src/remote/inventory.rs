@@ -22,7 +22,8 @@ const BLOCKS_PER_REQUEST: usize = 16;
 pub struct RemoteDamage {
     /// The chunk or page.
     pub extent: Extent,
-    /// The whole range of the extent, or the range of consecutive corrupt blocks.
+    /// The range of the extent, or of consecutive corrupt blocks. May exclude records that are deleted or
+    /// still local.
     pub offsets: Range<Offset>,
     pub cause: RemoteError,
 }

@@ -26,7 +26,8 @@ pub struct Extent {
     pub index_bytes: u32,
     /// The largest timestamp of a record, or -1.
     pub max_timestamp: i64,
-    /// The time of the upload, which determines the age of records without timestamps.
+    /// The time of the original upload, or of the rebuild of this entry. It determines the age of records
+    /// without timestamps.
     pub created_ms: i64,
 }
 wire_struct!(Extent: object, is_page, start, end, bytes, index_bytes, max_timestamp, created_ms);
@@ -103,21 +104,21 @@ pub struct Manifest {
     /// The epoch of the leader that last opened the manifest; `UNKNOWN` if none has.
     pub leader_epoch: LeaderEpoch,
     /// The current writer's fencing token, incremented whenever a leader opens the manifest. Only the current
-    /// writer can change the manifest, and it can add only its own objects.
+    /// writer can change the manifest, and it can add only its own objects to `extents`.
     pub writer: u64,
-    /// Incremented on every change.
+    /// Incremented on every update by the writer, but not when the manifest is opened or cloned.
     pub revision: u64,
     /// The partition's log start offset.
     pub log_start: Offset,
-    /// The tiered end: every record below it is in the bucket, or deleted.
+    /// The tiered end: every record below it is in the bucket, deleted or lost.
     pub end: Offset,
-    /// The leader epoch of the record before `end`. `None` if that record was deleted without being uploaded,
-    /// or its chunk is lost.
+    /// The leader epoch of the record before `end`. `None` if that record was not uploaded, or its chunk is
+    /// lost.
     pub last_epoch: Option<LeaderEpoch>,
     /// The offset below which the log is compacted.
     pub clean_end: Offset,
-    /// The extents in offset order: pages first, then chunks. From `log_start` on, only compaction and
-    /// `brokerctl log repair` leave gaps between them.
+    /// The extents in offset order: pages first, then chunks. From `log_start` on, only compaction,
+    /// `brokerctl log repair` and the restore of a log whose uploads were disabled leave gaps between them.
     pub extents: Vec<Extent>,
 }
 wire_struct!(Manifest: generation, ancestors, tiering_epoch, leader_epoch, writer, revision, log_start, end, last_epoch, clean_end, extents);

@@ -18,11 +18,11 @@ pub enum MarkerKind {
 /// Identifies a marked object.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Marker {
-    /// The partition whose leader or collector marked the object.
+    /// The partition for which the object was marked.
     pub id: TopicIdPartition,
     /// The object, or a [whole generation](ObjectId::whole_generation).
     pub object: ObjectId,
-    /// The time at which the object was marked.
+    /// The time at which the object was quarantined; 0 in the marker of a damaged object.
     pub time_ms: i64,
 }
 

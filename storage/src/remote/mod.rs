@@ -7,7 +7,7 @@
 //! | `manifest` | which objects hold which offsets of a partition |
 //! | `chunk` | an object with batches, and its footer |
 //! | `downloads`, `cache` | non-blocking reads, read-ahead, and the download cache |
-//! | `point`, `pack` | restore points, and the packs with their untiered records |
+//! | `point`, `pack` | restore points, and the packs with their records that are not in chunks |
 //! | `backup_store` | access to points and packs |
 //! | `owners` | which cluster may delete a backup's objects |
 //! | `inventory`, `markers` | which objects of a partition are damaged or unlisted |

@@ -63,7 +63,7 @@ impl BackupStore<'_> {
     }
 
     /// The base of the next owner id, which is above both the highest claim and `at_least`. The caller fills
-    /// its low 32 bits with random bits.
+    /// its low 32 bits with random bits, or from its cluster id.
     pub async fn next_owner(&self, at_least: u64) -> Result<u64, RemoteError> {
         let highest =
             backups(self.bucket).await?.get(&self.id).map_or(at_least, |known| at_least.max(*known));
@@ -107,7 +107,7 @@ impl BackupStore<'_> {
         self.bucket.put(&name, info.to_bytes()).await
     }
 
-    /// The latest description of `owner`, if it has an intact one.
+    /// The latest description of `owner`. `None` if there is none, or the latest is damaged.
     pub async fn cluster_info(&self, owner: u64) -> Result<Option<ClusterInfo>, RemoteError> {
         let directory = self.directory("clusters");
         let files = self.bucket.list(&directory).await?.into_iter();

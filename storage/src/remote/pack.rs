@@ -3,8 +3,9 @@
 //!
 //! Since release 0.4.0 a copy of the index follows, which is read if the first is corrupt.
 //!
-//! A log's *base* entry holds all its records that are not yet in chunks, and later entries are incremental.
-//! An unchanged log has no entry.
+//! A log's *base* entry is self-contained, and later entries are incremental, so an unchanged log needs no
+//! entry. The pieces hold the records of tiered logs that are not yet in chunks, and some internal logs in
+//! full. For an untiered user topic, only the end offsets are saved.
 
 use std::collections::BTreeMap;
 use std::ops::Range;

@@ -14,8 +14,8 @@ use crate::{ProducerId, TopicIdPartition, wire_struct};
 /// The fields encoded in the name of a restore point.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct RestorePointId {
-    /// The cluster that wrote the point: the number of earlier takeovers in the high 32 bits, and 32 random
-    /// bits.
+    /// The cluster that wrote the point: the number of earlier takeovers in the high 32 bits, and 32 bits
+    /// that are random or come from its cluster id.
     pub owner: u64,
     /// Increases with the point's offset in the owner's metadata log.
     pub sequence: u64,
@@ -23,22 +23,23 @@ pub struct RestorePointId {
     /// point's round began.
     pub number: u64,
     /// The `sequence` of the owner's oldest unexpired restore point, which is always a complete one. 0 until
-    /// such a point exists.
+    /// a complete point is older than the retention period of restore points.
     pub oldest_kept: u64,
     /// The time at which the logs' end offsets were captured.
     pub time_ms: i64,
-    /// Whether all logs were captured and saved.
+    /// Whether the point's list of `missed` partitions is empty.
     pub is_complete: bool,
 }
 wire_struct!(RestorePointId: owner, sequence, number, oldest_kept, time_ms, is_complete);
 
 impl RestorePointId {
-    /// The number of restores that led to `owner`, capped at the number of available offset and id ranges.
+    /// The number of takeovers (restores and reclaims) that led to `owner`, capped at the number of available
+    /// offset and id ranges.
     pub fn restore_count(owner: u64) -> i32 {
         (owner >> 32).min(1 << 10) as i32
     }
 
-    /// The number of restores between this point and `owner`, including the one that created `owner`. Each
+    /// The number of takeovers between this point and `owner`, including the one that created `owner`. Each
     /// restore uses its own range of ids and epochs.
     pub fn restores_until(&self, owner: u64) -> i32 {
         (owner >> 32).saturating_sub(self.owner >> 32).min(1 << 10) as i32
@@ -71,7 +72,7 @@ impl RestorePointId {
     }
 }
 
-/// A generation of a partition whose topic was deleted or is no longer tiered.
+/// A generation of a partition that is to be deleted, as when its topic was deleted or is no longer tiered.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct DiscardedGeneration {
     pub id: TopicIdPartition,
@@ -85,12 +86,12 @@ wire_struct!(DiscardedGeneration: id, generation);
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RestorePoint {
     pub id: RestorePointId,
-    /// The packs that together contain all logs.
+    /// The packs that together contain the saved logs. A partial point also needs those of earlier points.
     pub packs: Vec<PackId>,
     /// The producers whose open transactions were already committing. All other open transactions abort.
     pub committing: Vec<ProducerId>,
-    /// The partitions that were not saved, which makes the point partial. They keep their end offsets from
-    /// earlier points.
+    /// The partitions that were not saved, which makes the point partial. Unless they are in
+    /// `unknown_end_partitions`, they fall back on earlier points.
     pub missed: Vec<TopicIdPartition>,
     /// Untiered partitions whose end is unknown. They are restored empty, beyond any offset that a group may
     /// have committed.

@@ -17,16 +17,16 @@ use crate::{LeaderEpoch, Offset};
 const FOOTER_SEARCH_BYTES: [u64; 2] = [64 << 10, 16 << 20];
 const CONCURRENT_REQUESTS: usize = 4;
 
-/// A chunk as described by its own footer and batches.
+/// An entry for a rebuilt manifest: a chunk that was found or uploaded, or a placeholder.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct FoundChunk {
-    /// The chunk's manifest entry. It starts at the base offset of the first batch, unless `needs_truncation`
-    /// is set.
+    /// The chunk's manifest entry. For a found chunk it starts at the base offset of the first batch, unless
+    /// `needs_truncation` is set.
     pub extent: Extent,
     /// The leader epoch of the chunk's last batch.
     pub last_epoch: LeaderEpoch,
-    /// Whether [`cover_range`] has moved the extent's start past the chunk's first batches. The manifest must
-    /// then list a copy of the chunk without those batches.
+    /// Whether the extent may start after the chunk's first batches, as when [`cover_range`] has moved its
+    /// start. The manifest must then list a copy of the chunk without those batches.
     pub needs_truncation: bool,
 }
 

@@ -75,7 +75,7 @@ fn corruption_is_distinguished_from_a_newer_version() {
 }
 
 #[test]
-fn only_read_or_abandoned_values_are_evicted() {
+fn an_unread_value_is_evicted_only_if_it_is_abandoned_or_readers_wait_for_memory() {
     let mut cache = Cache::new(20);
     assert_eq!([1, 2, 3].map(|key| cache.reserve(key, 10)), [true, true, false]);
     [1, 2].iter().for_each(|key| cache.complete(key, Ok(())));
@@ -227,7 +227,7 @@ proptest! {
     }
 
     #[test]
-    fn a_cover_has_each_offset_once(chunks in prop::collection::vec((0..3u64, 0..50i64, 1..20i64), 0..8), start in 0..30i64, length in 1..40i64) {
+    fn covering_a_range_includes_each_offset_once(chunks in prop::collection::vec((0..3u64, 0..50i64, 1..20i64), 0..8), start in 0..30i64, length in 1..40i64) {
         let chunks: Vec<_> = chunks.into_iter().map(|(writer, start, length)| found_chunk(writer, start, start + length)).collect();
         let mut next = Offset(start);
         for FoundChunk { extent, .. } in cover_range(&chunks, next..Offset(start + length), 7, 0) {

@@ -48,7 +48,8 @@ pub(crate) struct RetainedFiles<D: Disk> {
     table: RefCell<SpanTable>,
     /// The highest number that a file, an index or a tombstone has used.
     last_file: Cell<FileNumber>,
-    /// The tombstones of files that still exist. The last `unsynced` entries are not durable yet.
+    /// The last `unsynced` entries are not durable yet. Deleting a file drops the tombstones that cover no
+    /// remaining file.
     tombstones: RefCell<Vec<Tombstone>>,
     unsynced: Cell<usize>,
     /// The two open copies of the tombstone log, and the record count. `None` before the first write, and
