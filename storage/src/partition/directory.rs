@@ -225,20 +225,19 @@ pub(crate) async fn remove_directory<D: Disk>(
     Ok(())
 }
 
-/// Removes a directory and its files immediately. Tolerates a concurrent removal once the files are listed.
+/// Removes a directory and its files immediately. Tolerates a concurrent removal.
 async fn remove_now<D: Disk>(disk: &D, deleted_dir: &Path) -> Result<(), StorageError> {
-    let ignore_missing = |outcome: DiskResult<()>| match outcome {
-        Err(error) if !error.is_not_found() => Err(error),
-        _ => Ok(()),
+    let mut entries = match disk.list(deleted_dir).await {
+        Err(error) if error.is_not_found() => return Ok(()),
+        listed => listed?,
     };
-    let mut entries = disk.list(deleted_dir).await?;
     // Remove the oldest segments first and the metadata last, so that an interruption leaves a contiguous log
     // with a topic id.
     entries.sort_by_cached_key(|entry| (entry.name == METADATA_FILE, entry.name.clone()));
     for entry in entries {
-        ignore_missing(disk.remove(&deleted_dir.join(&entry.name)).await)?;
+        ignore_not_found(disk.remove(&deleted_dir.join(&entry.name)).await)?;
     }
-    ignore_missing(disk.remove_dir(deleted_dir).await)?;
+    ignore_not_found(disk.remove_dir(deleted_dir).await)?;
     Ok(())
 }
 
