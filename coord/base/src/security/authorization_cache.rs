@@ -170,10 +170,11 @@ mod tests {
         let (mut acls, config) = (Acls::default(), Arc::new(AuthorizerConfig::default()));
         acls.add(entry("ALLOW ALL TOPIC LITERAL *"));
         let mut client = Client::new();
+        assert!(client.is_allowed(&acls, &config, "p", read_topic(&"x".repeat(NAME_BYTES_MAX + 1))));
+        assert_eq!(client.cache.names.len(), 0);
         for name in 0..10 * NAMES_MAX {
             assert!(client.is_allowed(&acls, &config, "p", read_topic(&name.to_string())));
         }
-        assert!(client.is_allowed(&acls, &config, "p", read_topic(&"x".repeat(NAME_BYTES_MAX + 1))));
         assert_eq!(client.cache.names.len(), NAMES_MAX);
     }
 
