@@ -254,8 +254,7 @@ pub struct StoreStats {
     pub flush_rounds: u64,
     /// Bytes of batches written to segment files.
     pub flushed_bytes: u64,
-    /// Bytes physically written to segments, in whole blocks. A segment's last block counts each time it is
-    /// written.
+    /// Bytes physically written to segments. A segment's last block counts each time it is written.
     pub segment_written_bytes: u64,
     /// Bytes of batches written directly to segments, bypassing the journal.
     pub direct_bytes: u64,
