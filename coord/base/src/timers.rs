@@ -1,4 +1,4 @@
-//! An ordered set of deadlines. Scheduling, rescheduling and popping a timer take O(log n).
+//! An ordered set of deadlines. Scheduling, rescheduling and popping a timer take amortized O(log n) time.
 //!
 //! Session deadlines are extended by every heartbeat and commit, and rarely expire. A postponed timer
 //! therefore keeps its position in the queue, and is requeued only when its old deadline passes.

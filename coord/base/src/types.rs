@@ -1,4 +1,4 @@
-//! Identifiers: integers that must not be swapped have different types.
+//! Newtypes for integer identifiers, so that they cannot be mixed up.
 
 use std::fmt;
 

@@ -74,8 +74,8 @@ impl GroupCoordinator {
         let claimed_bytes = if pool == Pool::Offsets { claim.offset_bytes } else { claim.record_bytes };
         let claimant =
             Claimant { claimed_bytes, is_permanent: !claim.is_transactional, ..self.claimant(group_id) };
-        // Report the group's usage only for the first claim on each pool: afterwards, it lacks the memory
-        // that this request has already been granted.
+        // Report the group's usage only for the first claim on each pool: later, the figure would omit the
+        // memory that this request has already been granted.
         let is_first = !std::mem::replace(&mut claim.has_requested[pool as usize], true);
         let usage = || is_first.then(|| self.group_usage(pool, group_id));
         self.memory.shard.admits(pool, growth, claimant, usage, self.now.monotonic)

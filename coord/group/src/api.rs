@@ -19,7 +19,7 @@ pub use coord_base::coordinator::{Now, ReplyToken, RequestContext};
 /// The records to append and the replies to send.
 pub type Output = coord_base::coordinator::Output<GroupRecord<'static>, GroupReply>;
 
-/// A response, ready for encoding. The caller fills in throttle times.
+/// A reply to a request. Most variants hold a protocol response, in which the caller sets the throttle time.
 #[derive(Debug, Clone, PartialEq)]
 pub enum GroupReply {
     JoinGroup(JoinGroupResponse<'static>),

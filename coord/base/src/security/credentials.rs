@@ -8,7 +8,7 @@ use protocol::sasl::scram::{ITERATIONS_MAX, ITERATIONS_MIN, Mechanism, ServerKey
 /// A user's credential for one mechanism. The password cannot be recovered from it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ScramCredential {
-    /// Random, different for each credential.
+    /// Chosen by the tool that created the credential. A user's credentials may share a salt.
     pub salt: Vec<u8>,
     /// The iteration count, which determines the cost of a password guess.
     pub iterations: u32,

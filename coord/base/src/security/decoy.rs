@@ -3,8 +3,8 @@
 //!
 //! Real credentials differ by the tool that made them: in the salt's length and format, in the iteration
 //! count, and in whether both mechanisms share a salt. A decoy takes these from a real user and the salt's
-//! content from a keyed hash of the name, so it is the same on every broker and does not change when
-//! passwords do.
+//! content from a keyed hash of the name, so it is the same on every broker. A password change affects it
+//! only by changing those properties.
 
 use protocol::sasl::scram::{ITERATIONS_MIN, Mechanism};
 
@@ -88,7 +88,7 @@ fn salt_like(template: &[u8], seed: &[u8]) -> Vec<u8> {
     }
 }
 
-/// Sets the fixed bits of a version 4 UUID, which `brokerctl` and the console use as salts.
+/// Sets the fixed bits of a version 4 UUID, which some tools, such as `brokerctl user hash`, use as a salt.
 fn as_uuid(mut bytes: Vec<u8>) -> Vec<u8> {
     bytes[6] = bytes[6] & 0x0f | 0x40;
     bytes[8] = bytes[8] & 0x3f | 0x80;

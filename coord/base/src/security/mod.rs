@@ -1,4 +1,4 @@
-//! Authentication, authorization and quotas, as pure functions of the metadata.
+//! Authentication, authorization and quotas, without I/O or a clock of their own.
 //!
 //! - [`principal`]: client identities;
 //! - [`acl`]: the validation, matching and filtering of ACL entries;

@@ -41,7 +41,8 @@ pub struct ClassicMember {
     pub session_timeout_ms: i32,
     /// The supported protocols in order of preference, without duplicate names.
     pub protocols: Vec<ClassicProtocol>,
-    /// The assignment in the current generation; empty until the leader has sent it.
+    /// The latest assignment from the leader; empty until there is one. During a rebalance, it is that of the
+    /// previous generation, unless an aborted sync phase has cleared it.
     pub assignment: Bytes,
     /// Whether the member has not seen a generation yet. Until then, a waiting request does not keep its
     /// session alive.

@@ -134,12 +134,13 @@ impl ClassicGroup {
         self.static_members.get(group_instance_id)
     }
 
-    /// Whether the group has no members. It may still have pending members.
+    /// Whether the state is Empty. Such a group may have pending members, and a group that loses its last
+    /// member becomes Empty only when the join phase completes.
     pub fn is_empty(&self) -> bool {
         self.state == ClassicGroupState::Empty
     }
 
-    /// Whether the group exists only because offsets were committed under its name.
+    /// Whether the group holds at most offsets: it has no members, pending members, protocol type or record.
     pub fn is_simple(&self) -> bool {
         self.is_empty()
             && self.protocol_type.is_none()
