@@ -48,8 +48,8 @@ pub struct ResolvedRegularExpression {
     pub timestamp_ms: i64,
 }
 
-/// A group that uses the consumer protocol. Only `ConsumerGroup::replay` changes it. Clones share the large
-/// parts.
+/// A group that uses the consumer protocol. Once created, only `ConsumerGroup::replay` changes it. Clones
+/// copy the maps, but share subscriptions and assignments.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct ConsumerGroup {
     /// Bumped when a member is removed, or when subscriptions, topic metadata or the preferred assignor

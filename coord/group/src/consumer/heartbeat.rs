@@ -18,7 +18,7 @@ use super::member::{
 use super::partitions::Partitions;
 use crate::record::GroupRecord;
 
-/// The maximum length of a member id or instance id, limited by the key format of `__consumer_offsets`.
+/// The maximum length of a member id or instance id, limited by the record formats of `__consumer_offsets`.
 const MAX_ID_BYTES: usize = i16::MAX as usize;
 
 /// Performs the checks that do not depend on the group's state.

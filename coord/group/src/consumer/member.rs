@@ -56,7 +56,7 @@ impl MemberState {
 /// A member's epoch and partitions, as stored in a ConsumerGroupCurrentMemberAssignment record.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct CurrentAssignment {
-    /// The epoch that the member's next request must carry.
+    /// The member's current epoch.
     pub member_epoch: i32,
     /// The epoch that the member sends if it has missed the last response.
     pub previous_member_epoch: i32,

@@ -1,6 +1,7 @@
 //! The uniform assignor for heterogeneous subscriptions. Among a topic's subscribers, total partition counts
-//! differ by at most one, as far as moving single partitions can achieve that. Members keep their partitions
-//! unless balance requires a move.
+//! differ by at most one, as far as moving single partitions can achieve that. Members start with their
+//! previous partitions, and a partition moves only to improve balance. The number of moves may not be
+//! minimal.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;

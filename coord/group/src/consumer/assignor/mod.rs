@@ -7,8 +7,9 @@
 //! | `range` | `range` |
 //!
 //! An assignor is a pure function of the members, their subscriptions and their previous target assignments.
-//! It does not depend on hash map order, so a recovered coordinator computes the same result. Each runs in
-//! O((members + partitions) × log(members)), plus the size of the subscriptions if they differ.
+//! It does not depend on hash map order, so a recovered coordinator computes the same result. Up to
+//! logarithmic factors, the running time is linear in the number of members and partitions, plus the total
+//! size of all members' subscriptions for `range` and `heterogeneous`.
 
 mod heterogeneous;
 mod range;
@@ -22,8 +23,8 @@ use super::partitions::Partitions;
 /// The supported assignors, named as in `group.consumer.assignors`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum Assignor {
-    /// `uniform`: partition counts differ by at most one where subscriptions allow it, with as few moves as
-    /// possible.
+    /// `uniform`: partition counts differ by at most one where subscriptions allow it. With equal
+    /// subscriptions, the number of moves is minimal.
     Uniform,
     /// `range`: consecutive partitions of each topic. With equal subscriptions, topics of the same size are
     /// co-partitioned.

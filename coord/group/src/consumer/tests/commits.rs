@@ -103,7 +103,7 @@ fn a_revoked_partition_fences_older_epochs_even_after_it_returns() {
 }
 
 #[test]
-fn records_without_assignment_epochs_allow_only_the_member_epoch_and_later_ones() {
+fn missing_assignment_epochs_default_to_the_member_epoch_of_the_record() {
     let mut harness = group_at_epoch_3();
     for (key, value) in &mut harness.log {
         let mut record = GroupRecord::decode(key, value.as_deref()).expect("a record");
