@@ -31,8 +31,9 @@ const CLEANUP_RETRY_BACKOFF_MS: i64 = 10_000;
 /// All groups, and their offsets, of one partition of `__consumer_offsets`.
 ///
 /// Request handlers change transient state immediately and return an [`Output`]. Persistent state changes
-/// only in [`Coordinator::replay`]. Before the next call, the caller must either append and replay the
-/// output's records, or report the failure with [`Coordinator::on_append_rejected`].
+/// only in [`Coordinator::replay`] and its variants for transactional records and markers. Before the next
+/// call, the caller must either append and replay the output's records, or report the failure with
+/// [`Coordinator::on_append_rejected`].
 #[derive(Debug)]
 pub struct GroupCoordinator {
     pub(super) config: Rc<GroupCoordinatorConfig>,

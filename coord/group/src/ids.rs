@@ -1,4 +1,4 @@
-//! Generates member ids, which consist of a prefix and a random UUID.
+//! Generates random UUIDs, and the ids of classic members, which consist of a prefix and a UUID.
 
 use std::rc::Rc;
 

@@ -20,8 +20,9 @@
 //! | [`timers`] | the coordinator's kinds of timers |
 //!
 //! One [`GroupCoordinator`] owns all groups of one partition of `__consumer_offsets`. Its persistent state
-//! changes only in [`Coordinator::replay`](coord_base::coordinator::Coordinator::replay), both at run time
-//! and during loading. Transient state, such as waiting requests and session deadlines, changes immediately.
+//! changes only in [`Coordinator::replay`](coord_base::coordinator::Coordinator::replay) and its variants for
+//! transactional records and markers, both at run time and during loading. Transient state, such as waiting
+//! requests and session deadlines, changes immediately.
 //! The caller appends the records of each [`Output`] as one batch, replays them, and sends responses only
 //! when everything appended so far is durable, so a crash never undoes an acknowledged change.
 

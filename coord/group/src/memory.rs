@@ -1,7 +1,7 @@
 //! Limits on the memory that clients can make the group coordinators of a shard use.
 //!
 //! Sizes are estimates that include the maps and timers around each item. Replay is never limited, so
-//! existing data always loads; only requests that would add to a full [`Pool`] are rejected.
+//! existing data always loads; the limit of a [`Pool`] applies only to requests.
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -106,8 +106,8 @@ pub(super) struct Claimant<'a> {
     pub group_id: &'a str,
     /// Bytes already granted to the same request, which the pool's usage does not include yet.
     pub claimed_bytes: usize,
-    /// Whether the memory is normally never released. If so, the reserve does not track the group, so a later
-    /// release is not credited to the principal's reserve.
+    /// Whether the memory is long-lived, like that of groups and committed offsets. If so, the reserve does
+    /// not track the group, so a later release is not credited to the principal's reserve.
     pub is_permanent: bool,
 }
 

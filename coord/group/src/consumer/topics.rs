@@ -16,12 +16,12 @@ pub struct TopicView {
     pub partition_count: usize,
     /// The sorted racks of each partition's replicas. Empty if no broker has a rack.
     pub racks: Vec<Vec<Arc<str>>>,
-    /// Whether the topic overrides any config. An auto-created topic does not.
+    /// Whether the topic overrides any config. A topic auto-created by a producer does not.
     pub has_configs: bool,
 }
 
-/// The topics of a metadata image. The engine builds one view per image and shares it among the coordinators
-/// of a shard.
+/// The topics of a metadata image. The coordinators of a shard share one view, which the engine rebuilds
+/// lazily after metadata changes that may affect it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TopicsView {
     version: i64,

@@ -424,7 +424,9 @@ fn step() -> impl Strategy<Value = Step> {
 
 proptest! {
     #[test]
-    fn no_partition_has_two_consumers_and_each_eventually_has_one(steps in prop::collection::vec(step(), 1..80)) {
+    fn no_partition_has_two_consumers_and_each_subscribed_partition_eventually_has_one(
+        steps in prop::collection::vec(step(), 1..80),
+    ) {
         let mut world = World::new();
         for step in &steps {
             world.step(step);
