@@ -1,8 +1,9 @@
-//! The records of `__consumer_offsets`, in Kafka's own formats.
+//! The records of `__consumer_offsets`.
 //!
 //! A key starts with a 16-bit record type, and a value with a 16-bit schema version. A record without a value
-//! is a tombstone. The schemas are in `protocol/schema/coordinator_records.txt`, and match Kafka's
-//! `group-coordinator/src/main/resources/common/message`.
+//! is a tombstone. The schemas are in `coordinator_records.txt` and `share.txt` in `protocol/schema`. They
+//! match Kafka's `group-coordinator/src/main/resources/common/message`, except for the share partition
+//! records and for fields marked as not in Kafka.
 
 use std::borrow::Cow;
 

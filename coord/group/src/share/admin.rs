@@ -76,7 +76,8 @@ impl GroupCoordinator {
                 .extend((!self.groups.contains_key(group_id)).then(|| group_record(group_id, Some((1, 0)))));
             let token = self.new_fencing_token();
             let state = |start| ShareState { token, leader_epoch: -1, records: Ranges::new(start) };
-            // As in Kafka, partitions that a topic's first reset omits are treated as newly added.
+            // As in Kafka, if the group has no state for a topic yet, the partitions that the reset omits are
+            // treated as newly added.
             let first_added = |topic_id| self.share_states.first_added(group_id, topic_id).unwrap_or(0);
             records.extend(
                 offsets

@@ -267,7 +267,8 @@ impl GroupCoordinator {
         }
     }
 
-    /// Rolls back a decision's in-memory changes after a failed append.
+    /// After a failed append, removes a group that was never stored, or else discards the group's target
+    /// assignment and starts its missing session timers.
     pub(crate) fn on_share_append_rejected(&mut self, record: &GroupRecord<'_>) {
         let Some(group_id) = group::group_id(record) else { return };
         if self.share_group(group_id).is_ok_and(|group| group.epoch == 0) {

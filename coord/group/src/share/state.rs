@@ -121,6 +121,6 @@ pub enum StateRequest {
         /// records, so their state is dropped.
         epoch_end: i64,
     },
-    /// Merges a delta. An empty delta only validates the token.
+    /// Merges a delta. One that ends at or below the stored start offset only validates the token.
     Write(ShareState),
 }

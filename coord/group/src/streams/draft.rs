@@ -1,5 +1,5 @@
-//! The working copy of a streams group during a decision. Each step adds records and replays them into the
-//! copy, which the next step reads. A decision without records makes no copy.
+//! The working copy of a streams group while a heartbeat or timeout is handled. Each step adds records and
+//! replays them into the copy, which the next step reads. The group is copied only for the first record.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;

@@ -1,7 +1,7 @@
 //! The stored state of a streams group.
 //!
-//! Each record sets the state of its own key only, and there is no index of task owners. Replay therefore
-//! gives the same group whichever superseded records compaction has removed.
+//! Each record with a value sets the state of its own key only, and there is no index of task owners. Replay
+//! therefore gives the same group whichever superseded records compaction has removed.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;

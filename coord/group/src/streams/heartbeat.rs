@@ -217,7 +217,7 @@ impl GroupCoordinator {
         Ok(output)
     }
 
-    /// Starts a decision. A join creates the group, or converts an empty classic group.
+    /// Returns the group's working copy. A join creates the group, or converts an empty classic group.
     fn streams_draft<'a>(&'a self, group_id: &'a str, is_joining: bool) -> Result<Draft<'a>, GroupError> {
         match self.groups.get(group_id) {
             None if is_joining => Ok(Draft::new(group_id, Cow::default())),

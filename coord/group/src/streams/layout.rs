@@ -10,8 +10,8 @@ use super::validate::invalid_topology;
 use crate::consumer::TopicsView;
 use crate::consumer::error::GroupError;
 
-/// The maximum number of topics listed in a status message.
-const MAX_LISTED_TOPICS: usize = 5;
+/// The maximum number of topics or client tags listed in a status message.
+const MAX_LISTED_NAMES: usize = 5;
 
 type Counts = BTreeMap<Rc<str>, usize>;
 
@@ -59,8 +59,8 @@ impl Layout {
     }
 }
 
-/// Rejects a topology with a repartition topic that no source feeds. Other cycles are legal: foreign-key
-/// joins have one.
+/// Rejects a topology with a repartition topic whose partition count is neither fixed nor derivable from its
+/// writers. Cycles are otherwise legal: foreign-key joins have one.
 pub(super) fn check_resolvable(topology: &Topology) -> Result<(), GroupError> {
     let counts = propagate(topology, |_| 1);
     match topology.subtopology_by_input.keys().find(|topic| !counts.contains_key(*topic)) {
@@ -183,8 +183,8 @@ fn copartition(subtopology: &Subtopology, counts: &mut Counts) -> Result<(), Lay
 
 /// Formats the first few names for a status message.
 pub(super) fn summarize(names: &BTreeSet<Rc<str>>) -> String {
-    let listed = names.iter().take(MAX_LISTED_TOPICS).cloned().collect::<Vec<_>>().join(", ");
-    match names.len().saturating_sub(MAX_LISTED_TOPICS) {
+    let listed = names.iter().take(MAX_LISTED_NAMES).cloned().collect::<Vec<_>>().join(", ");
+    match names.len().saturating_sub(MAX_LISTED_NAMES) {
         0 => listed,
         omitted => format!("{listed} and {omitted} more"),
     }

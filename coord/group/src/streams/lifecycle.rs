@@ -146,7 +146,8 @@ impl GroupCoordinator {
         Output { records: draft.records, ..Output::default() }
     }
 
-    /// Rolls back a decision's changes to timers and transient state after a failed append.
+    /// After a failed append, drops the timers and task offsets of members that were not stored and the
+    /// transient state of empty or missing groups, and starts the missing timers of the remaining members.
     pub(crate) fn on_streams_append_rejected(&mut self, records: &[GroupRecord<'static>]) {
         for record in records {
             if let GroupRecord::StreamsGroupMemberMetadata(key, Some(_)) = record

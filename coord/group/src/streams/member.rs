@@ -55,7 +55,7 @@ pub(super) struct CurrentAssignment {
     pub assigned: Tasks,
     pub pending_revocation: Tasks,
     /// For each active task, assigned or pending revocation, the member epoch at which the member got it
-    /// (KIP-1251).
+    /// (KIP-1251). It is reset to 0 when a static member leaves temporarily.
     pub assignment_epochs: BTreeMap<TaskId, i32>,
 }
 

@@ -10,7 +10,7 @@
 //! | `layout` | task and partition counts, from a topology and the cluster's topics |
 //! | `assignor` | the target assignment |
 //! | `reconcile` | reconciliation of a member with its target assignment |
-//! | `draft` | the working copy of a group during a decision |
+//! | `draft` | the working copy of a group while a heartbeat or timeout is handled |
 //! | `heartbeat`, `response` | StreamsGroupHeartbeat |
 //! | `internal_topics` | which topics to create, and when |
 //! | `describe` | StreamsGroupDescribe |

@@ -9,7 +9,7 @@ impl StreamsGroup {
     /// Checks that a member may commit offsets of `partitions`. An older epoch is accepted for active tasks
     /// that the member has owned since that epoch (KIP-1251), so that a rebalance does not abort their
     /// transactions. A negative epoch identifies an admin client, which may commit only while the group is
-    /// empty. `supports_member_epochs` is false for request versions that cannot report a stale epoch.
+    /// empty. `supports_member_epochs` is false for OffsetCommit before version 9.
     pub(crate) fn validate_offset_commit<'p>(
         &self,
         member_id: &str,

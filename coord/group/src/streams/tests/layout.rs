@@ -31,7 +31,7 @@ fn copartitioned(subtopology: Subtopology<'static>) -> Subtopology<'static> {
 }
 
 #[test]
-fn a_repartition_topic_follows_its_largest_writer_unless_its_count_is_fixed() {
+fn a_repartition_topic_gets_the_largest_task_count_of_its_writers_unless_its_count_is_fixed() {
     let mut chain = [
         subtopology("0", &[], &["s"], &[]),
         subtopology("1", &[], &["r"], &["s"]),
@@ -48,7 +48,7 @@ fn a_repartition_topic_follows_its_largest_writer_unless_its_count_is_fixed() {
 }
 
 #[test]
-fn the_cycle_of_a_foreign_key_join_follows_its_two_tables() {
+fn the_task_counts_of_a_foreign_key_join_equal_the_partition_counts_of_its_tables() {
     let join = [
         subtopology("0", &["left"], &["response"], &["request"]),
         subtopology("1", &["right"], &["request"], &["response"]),
@@ -79,7 +79,7 @@ fn an_existing_repartition_topic_may_have_the_count_of_any_input() {
 }
 
 #[test]
-fn a_changelog_must_match_its_tasks() {
+fn a_changelog_must_have_one_partition_per_task() {
     let counts = task_counts(&word_count().subtopologies, &[("topic", 2), ("words", 2), ("changelog", 4)]);
     assert_eq!(
         counts,
