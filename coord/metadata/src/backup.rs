@@ -12,9 +12,9 @@ pub struct Backup {
     pub id: u64,
     /// This cluster's id among the backup's successive owners.
     pub owner: u64,
-    /// The epoch of the backup lease. It increases with each lease, and has random bits so that copies of the
-    /// cluster's disks diverge. It is 0 from a takeover until the first lease. A restore point's sequence
-    /// number is the lease epoch plus the point's metadata offset.
+    /// The epoch of the backup lease. It increases with each lease, and has random bits so that clusters
+    /// started from copies of the same disks get different epochs. It is 0 from a takeover until the first
+    /// lease. A restore point's sequence number is the lease epoch plus the point's metadata offset.
     pub lease_epoch: u64,
     /// The restore in progress, during which only the partitions of the tiered storage catalog serve
     /// requests.

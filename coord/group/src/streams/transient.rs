@@ -10,7 +10,7 @@ use super::layout::Layout;
 use super::tasks::{MAX_TASKS, TASK_BYTES, TaskId};
 use super::topology::Topology;
 
-/// The maximum memory for one group's task offsets. Each assignment reads all of them.
+/// The maximum memory for one group's task offsets. Each assignment reads every member's offsets.
 const MAX_OFFSET_BYTES: usize = 10 * MAX_TASKS * TASK_BYTES;
 
 /// The unpersisted state of one group. It is cheap to clone, so a heartbeat modifies a copy that is discarded

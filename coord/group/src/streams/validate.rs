@@ -16,7 +16,7 @@ use crate::consumer::member::{JOIN_GROUP_MEMBER_EPOCH, LEAVE_GROUP_STATIC_MEMBER
 /// The longest id, host name or client tag.
 const MAX_NAME_BYTES: usize = 1_024;
 const MAX_CLIENT_TAGS: usize = 32;
-/// The maximum size of a topology, which is stored as one record in the same batch as the first assignment.
+/// The maximum size of a topology, which is stored as one record and may share a batch with an assignment.
 const MAX_TOPOLOGY_BYTES: usize = 512 << 10;
 /// The overhead of each list element that counts towards [`MAX_TOPOLOGY_BYTES`], in addition to its text.
 const ELEMENT_BYTES: usize = 16;

@@ -118,7 +118,7 @@ mod tests {
     }
 
     #[test]
-    fn an_incomplete_replica_is_not_an_eligible_leader_unless_it_is_the_only_one() {
+    fn an_incomplete_replica_leaves_the_isr_and_elr_unless_it_is_the_sole_replica() {
         assert_eq!(
             leader_isr_elr(&after_reports(&[(1, Incomplete), (2, Incomplete), (3, Incomplete)])),
             (-1, vec![], vec![])

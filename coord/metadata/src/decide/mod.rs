@@ -1,8 +1,8 @@
 //! Decisions: pure functions from an image and a command to records and a reply.
 //!
-//! A decision changes nothing. The controller appends its records to the metadata log, replays them once they
-//! are committed, and only then sends the reply. The records of one decision form one log entry, so they
-//! apply atomically.
+//! A decision does not change the image. The controller appends its records to the metadata log and replays
+//! them into its own image immediately, but sends the reply only once they are committed. The records of one
+//! decision form one log entry, so they apply atomically.
 
 mod brokers;
 mod configs;

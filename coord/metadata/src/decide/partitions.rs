@@ -15,11 +15,12 @@ use crate::placement;
 use crate::record::MetadataRecord;
 use crate::slots::SlotAssigner;
 
-/// The maximum number of partitions that one request may create (Kafka's `MAX_PARTITIONS_PER_BATCH`).
+/// The maximum number of partitions that one CreateTopics request may create, or that one CreatePartitions
+/// request may add to each topic (Kafka's `MAX_PARTITIONS_PER_BATCH`).
 pub const MAX_PARTITIONS_PER_REQUEST: usize = 10_000;
 /// The cluster's partition limit per registered broker. Every node keeps all partitions in memory.
 const MAX_PARTITIONS_PER_BROKER: usize = 100_000;
-/// The maximum length of a file name on Linux, which the longest topic name reaches at 100,000 partitions.
+/// The maximum length of a file name on Linux. It limits a topic with the longest name to 100,000 partitions.
 const FILE_NAME_BYTES_MAX: usize = 255;
 
 /// Partitions to add to a topic.
@@ -238,7 +239,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_absent_replicas_of_a_new_partition_are_eligible_only_below_the_minimum_isr() {
+    fn replicas_outside_a_new_partitions_isr_are_eligible_only_below_the_minimum_isr() {
         let [a, b, c] = [1, 2, 3].map(BrokerId);
         for (minimum, eligible) in [("1", vec![]), ("2", vec![b, c])] {
             let configs = BTreeMap::from([("min.insync.replicas".to_owned(), minimum.to_owned())]);

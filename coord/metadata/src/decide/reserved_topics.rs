@@ -1,5 +1,6 @@
 //! Restrictions on the topics of the ZooKeeper tree and the schema registry. Their contents have separate
-//! permissions, so no topic operation may remove their records or make appends fail.
+//! permissions, so topic creation, new partitions and config changes must not offer a way to remove their
+//! records or to reject them.
 
 use std::collections::BTreeMap;
 

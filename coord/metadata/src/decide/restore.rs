@@ -14,11 +14,11 @@ use super::{DecideContext, Decision};
 use crate::slots::SlotAssigner;
 use crate::{ActiveRestore, Backup, MetadataImage, MetadataRecord, PartitionImage, TopicImage, placement};
 
-/// The amount by which a restore or a quorum recovery raises leader and partition epochs, to exceed all lost
-/// ones.
+/// The amount by which epochs are raised to exceed all lost ones. A quorum recovery raises leader and
+/// partition epochs. A restore raises leader epochs, once for each takeover since its restore point.
 pub const EPOCH_JUMP: i32 = 1 << 16;
-/// The amount by which a restore or a quorum recovery raises producer ids and metadata offsets, from which
-/// broker epochs are taken.
+/// The amount by which a quorum recovery raises producer ids and metadata offsets, from which broker epochs
+/// are taken. A restore raises producer ids by it, once for each takeover since its restore point.
 pub const ID_JUMP: i64 = 1 << 32;
 
 /// Internal topics that client requests may have created before the restore, which replaces them. The caller
