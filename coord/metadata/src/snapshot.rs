@@ -8,7 +8,7 @@ use super::record::MetadataRecord;
 
 impl MetadataImage {
     /// Returns the records that rebuild this image from an empty one, ending with
-    /// [`MetadataRecord::SnapshotEnd`]. Deletions are included from format version 3 on.
+    /// [`MetadataRecord::SnapshotEnd`]. The ids of deleted topics are included from format version 3 on.
     pub fn snapshot(&self) -> Vec<MetadataRecord> {
         let mut records = Vec::with_capacity(self.topic_count() + 8);
         if !self.cluster_id().is_nil() {

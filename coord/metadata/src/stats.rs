@@ -1,6 +1,6 @@
 //! Partition and broker counts for metrics, per broker and for the cluster.
 //!
-//! Source: `ReplicaManager`'s and `ControllerMetadataMetrics`' gauges of the same names.
+//! Source: the corresponding gauges of Kafka's `ReplicaManager` and `ControllerMetadataMetrics`.
 
 use coord_base::config::{TopicDefaults, replication_config};
 use coord_base::types::BrokerId;
@@ -15,9 +15,9 @@ pub struct BrokerPartitionStats {
     pub leaders: usize,
     /// Partitions with an out-of-sync replica, ignoring replicas that a reassignment is still adding.
     pub under_replicated: usize,
-    /// Partitions whose ISR is below `min.insync.replicas`, so that acks=all produce requests are rejected.
+    /// Partitions whose ISR is below the effective `min.insync.replicas`, so that acks=all writes fail.
     pub under_min_isr: usize,
-    /// Partitions whose ISR is exactly at `min.insync.replicas`.
+    /// Partitions whose ISR is exactly at the effective `min.insync.replicas`.
     pub at_min_isr: usize,
     /// Partitions with a reassignment in progress.
     pub reassigning: usize,

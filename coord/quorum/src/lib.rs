@@ -13,8 +13,8 @@
 //!
 //! The `raft` crate implements the algorithm and is not exposed. It runs with pre-vote (a partitioned
 //! controller does not disrupt the others when it rejoins) and check-quorum (a leader without contact to a
-//! majority steps down). The caller supplies time as ticks. An unconfigured controller is a quorum of one: it
-//! elects itself immediately, and an entry is committed once it is on the local disk.
+//! majority steps down). The caller supplies time as ticks. A sole voter elects itself at its first tick, and
+//! commits an entry once it is on the local disk.
 //!
 //! Entries are replicated while they are being written. The caller makes each [`PersistRequest`] durable and
 //! reports that, in order, with [`QuorumNode::on_persisted`]; messages that depend on the write are held

@@ -46,8 +46,8 @@ pub(super) fn to_raft_entry(entry: &LogEntry) -> Entry {
     let mut raft_entry = Entry { term, index, ..Entry::default() };
     match entry.kind {
         EntryKind::Data => raft_entry.data = entry.data.clone(),
-        // A membership change is stored in `context`, in this crate's encoding. `raft`'s own encoding is
-        // never read.
+        // A membership change is stored in `context`, in this crate's encoding. This crate never reads
+        // `raft`'s own encoding.
         EntryKind::MemberChange => {
             raft_entry.set_entry_type(EntryType::EntryConfChangeV2);
             raft_entry.context = entry.data.clone();

@@ -30,7 +30,7 @@ const VERSION: u8 = 1;
 const MIN_ENTRY_BYTES: usize = 21;
 
 /// The message types sent between nodes, indexed by wire id. Proposals are not among them: commands are
-/// forwarded to the active controller before they are decided.
+/// forwarded to the active controller, which proposes the resulting entries.
 const WIRE_TYPES: [MessageType; 11] = [
     MessageType::MsgAppend,
     MessageType::MsgAppendResponse,
@@ -66,7 +66,7 @@ pub enum MessageError {
     LostEntries {
         /// The index that the leader considers acknowledged.
         acknowledged: u64,
-        /// The last index that this node has.
+        /// This node's last index, or its commit index if it has a different entry at `acknowledged`.
         last: u64,
     },
     /// The leader lacks an entry that this node has committed. The node stops participating in the quorum.

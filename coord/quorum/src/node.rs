@@ -62,7 +62,7 @@ pub enum QuorumError {
     /// The change is invalid for the current membership.
     #[error("node {0} {1}")]
     InvalidChange(BrokerId, &'static str),
-    /// The journal is inconsistent.
+    /// `raft` has rejected the recovered state or the settings.
     #[error("the metadata log is corrupt: {0}")]
     Damaged(String),
 }
@@ -595,7 +595,7 @@ impl QuorumNode {
         self.raft.raft.term
     }
 
-    /// Whether this node is the leader and has applied all entries of earlier terms, so that it may decide
+    /// Whether this node is the leader and has applied all entries of earlier terms, so that it may process
     /// commands.
     pub fn is_active_leader(&self) -> bool {
         self.is_leader() && self.applied.term == self.term()
@@ -626,7 +626,7 @@ impl QuorumNode {
         &self.members
     }
 
-    /// The number of entries applied since the last snapshot, which determines when to take the next one.
+    /// The number of entries applied since the last snapshot.
     pub fn entries_since_snapshot(&self) -> u64 {
         self.applied.index - self.raft.store().snapshot_index()
     }

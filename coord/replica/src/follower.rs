@@ -7,7 +7,7 @@ use storage::Offset;
 use super::message::{Append, BatchSpan};
 use super::positions::LogPositions;
 
-/// The leader's offsets as of its last message.
+/// The leader's offsets as of its last message that matched the local log.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct LeaderPositions {
     pub high_watermark: Offset,

@@ -17,7 +17,8 @@ pub struct AlterPartition {
 /// The reason why the controller rejected a proposal.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum AlterPartitionError {
-    /// The partition state has changed, and the leader will receive the new one.
+    /// Any error other than `Ineligible`, usually because the partition state has changed. The leader retries
+    /// until it receives a new state.
     Outdated,
     /// A proposed member may not join the ISR (INELIGIBLE_REPLICA).
     Ineligible,

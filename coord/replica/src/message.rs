@@ -1,5 +1,5 @@
-//! The messages between the leader and a follower of a partition. The channel identifies the partition, the
-//! cluster and the processes.
+//! The messages between the leader and a follower of a partition. The transport identifies the partition,
+//! the cluster and the processes.
 
 use coord_base::types::{BrokerId, LeaderEpoch};
 use storage::Offset;

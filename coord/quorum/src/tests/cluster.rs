@@ -75,7 +75,7 @@ impl Cluster {
         self.restart(id);
     }
 
-    /// Starts a controller with an empty disk that is not a member yet.
+    /// Starts a controller with an empty disk.
     pub(super) fn join(&mut self, id: BrokerId) {
         self.add(id, Vec::new());
     }

@@ -104,7 +104,7 @@ fn a_read_is_confirmed_only_by_a_majority_and_writes_nothing() {
 }
 
 #[test]
-fn a_leader_reported_down_is_replaced_within_a_few_ticks() {
+fn a_leader_reported_down_is_replaced_within_a_few_ticks_unless_the_vote_is_split() {
     for seed in storage::sweep::seeds(0..20) {
         let mut cluster = Cluster::new(3, seed);
         let leader = cluster.elect();
@@ -275,7 +275,7 @@ fn the_same_seed_gives_the_same_run() {
 }
 
 #[test]
-fn messages_round_trip_and_corrupt_ones_are_rejected() {
+fn messages_round_trip_and_truncated_or_padded_ones_are_rejected() {
     let mut cluster = Cluster::new(3, 9);
     cluster.elect();
     let mut messages = cluster.sample.clone();

@@ -1,11 +1,11 @@
 //! A model test of one partition under random schedules. It runs the real [`Replica`](super::Replica) and the
 //! controller's real rules over a simulated network and simulated disks, and checks the invariants after
-//! every step.
+//! every random step.
 //!
 //! - [`disk`]: a log whose unsynced writes are reduced to a prefix by a crash;
 //! - [`controller`]: the partition's state, which changes atomically, and its history;
 //! - [`world`]: the nodes, the messages in flight, and the possible steps;
-//! - [`invariants`]: the checks after each step;
+//! - [`invariants`]: the safety checks and the final convergence check;
 //! - [`schedule`]: the seeded choice of steps;
 //! - [`directed`]: scripted schedules for cases that random ones reach too rarely.
 //!

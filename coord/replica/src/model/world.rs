@@ -370,8 +370,8 @@ impl World {
         node.disk.crash(random);
     }
 
-    /// Replaces the disk of a stopped node with an empty one, unless it holds the last copy of committed
-    /// records.
+    /// Replaces the disk of a stopped node with an empty one, unless no other electable replica has an
+    /// intact disk.
     pub(super) fn wipe(&mut self, node: usize) {
         let partition = &self.controller.partition;
         let complete = partition.in_sync_replicas.iter().chain(&partition.eligible_leader_replicas);
