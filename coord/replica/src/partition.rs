@@ -43,8 +43,8 @@ pub enum Effect {
     HighWatermark(Offset),
     /// Send an ISR proposal to the controller.
     AlterPartition(AlterPartition),
-    /// The role has changed. Unless the replica still leads, waiting producers get NOT_LEADER_OR_FOLLOWER and
-    /// coordinators move.
+    /// The role or the leader epoch may have changed. Unless the replica still leads, waiting producers get
+    /// NOT_LEADER_OR_FOLLOWER and coordinators move.
     RoleChanged(Role),
     /// A peer knows a later leader epoch, so the local metadata is stale.
     MetadataBehind(LeaderEpoch),
@@ -92,8 +92,8 @@ pub struct Replica {
     pub(super) high_watermark_epoch: LeaderEpoch,
     pub(super) leader_epoch: LeaderEpoch,
     pub(super) partition_epoch: i32,
-    /// The epoch of the last unclean election, unless the log was verified against a leader's since. See the
-    /// module `unclean_election`.
+    /// The epoch of the last unclean election; unknown while this replica is in the ISR or an eligible
+    /// leader. See the module `unclean_election`.
     pub(super) unverified_since: LeaderEpoch,
     pub(super) min_insync_replicas: usize,
     pub(super) state: State,

@@ -141,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn an_empty_log_keeps_its_end_if_the_replica_is_complete_or_no_election_was_unclean() {
+    fn an_empty_log_keeps_its_start_if_the_replica_is_in_the_isr_or_elr_or_no_election_was_unclean() {
         for state in [
             PartitionState { in_sync_replicas: vec![LEADER, FOLLOWER], ..after_unclean_election() },
             PartitionState { eligible_leader_replicas: vec![FOLLOWER], ..after_unclean_election() },

@@ -143,8 +143,8 @@ impl ParsedSchema {
         self.encode_as(json, message, false)
     }
 
-    /// Like [`ParsedSchema::encode`], but an Avro decimal may also be a string of bytes. Any short text, such
-    /// as `"N/A"`, is then interpreted as a number.
+    /// Like [`ParsedSchema::encode`], but an Avro decimal may also be a string of bytes. A short text such as
+    /// `"N/A"` is then interpreted as a number.
     pub fn encode_standard(&self, json: &[u8]) -> Result<Vec<u8>, SchemaError> {
         self.encode_as(json, None, true)
     }

@@ -33,8 +33,8 @@ pub(crate) fn to_number(scale: usize, bytes: &[u8]) -> Option<String> {
     Some(if sign == Sign::Minus { format!("-{digits}") } else { digits })
 }
 
-/// Whether a JSON string is treated as Avro's JSON encoding of a decimal. Text that looks like an amount is
-/// not: read as bytes, `"12.50"` would become a different amount.
+/// Whether a JSON string is treated as Avro's JSON encoding of a decimal. A number with a decimal point or
+/// comma is not: read as bytes, `"12.50"` would become a different amount.
 pub(crate) fn is_encoding(precision: usize, text: &str, bytes: &[u8]) -> bool {
     let is_digits = |part: &str| !part.is_empty() && part.bytes().all(|byte| byte.is_ascii_digit());
     let parts = text.strip_prefix('-').unwrap_or(text).split_once(['.', ',']);

@@ -64,8 +64,8 @@ pub(crate) fn adapt(schema: &mut Map<String, Value>) -> bool {
     is_exact
 }
 
-/// An ECMA-262 pattern for the regex crate; `None` if it needs backtracking. A malformed one is left for the
-/// validator to report.
+/// An ECMA-262 pattern for the regex crate; `None` if the crate does not support it, as with lookaround or
+/// backreferences. A malformed one is left for the validator to report.
 pub(crate) fn translated(pattern: &str) -> Option<String> {
     const MALFORMED: [&str; 3] = ["unclosed group", "unopened group", "repetition operator missing"];
     let (mut text, mut rest, mut is_in_class) = (String::new(), pattern.chars().peekable(), false);

@@ -16,7 +16,8 @@ use crate::source::{NameBudget, Source};
 
 pub(crate) struct JsonSchema {
     pub text: Json,
-    /// The schema, then its references. Each `$ref` is rewritten to a [`document_url`] and a pointer.
+    /// The schema, then its references. Each resolved `$ref` is rewritten to a [`document_url`] and a
+    /// pointer.
     pub documents: Vec<Value>,
     objects: Vec<Location>,
     /// Each object with a `$ref`, and its target.
@@ -47,7 +48,8 @@ impl JsonSchema {
         Ok(JsonSchema { text, documents, objects: links.objects, refs, validator: OnceCell::new() })
     }
 
-    /// A canonical text that is equal for all equivalent spellings of the schema.
+    /// A canonical text that ignores whitespace, the notation of numbers, and the order of keys and of
+    /// `required` names.
     pub(crate) fn identity(&self) -> String {
         let mut json = self.text.sorted();
         numbers::canonicalize(&mut json);

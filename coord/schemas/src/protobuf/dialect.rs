@@ -5,7 +5,7 @@
 //! |---|---|---|
 //! | Confluent's clients | a package such as `my-db.2024` | escaped for the parser |
 //! | | a default in proto3 | parsed separately, as proto2. Readers need it: Java omits values equal to it |
-//! | | columns such as `a_b` and `aB` | each has its own name in JSON |
+//! | | fields such as `a_b` and `aB` | each has its own name in JSON |
 //! | | `(confluent.field_meta)` in a package such as `io.confluent.ksql` | resolved from the root |
 //! | editions | fields without labels; reserved names without quotes | parsed as proto2 |
 //! | | `export`, `local`, `import option` | parsed as proto2 |

@@ -29,7 +29,7 @@ pub(crate) struct Protobuf {
     pub visibilities: BTreeMap<String, String>,
     /// The type of each field as it was written, by the field's full name.
     pub written_types: BTreeMap<String, String>,
-    /// The nested messages that the text spells out, as opposed to the entry types that `map<…>` implies.
+    /// The messages that the text declares, as opposed to the entry types that `map<…>` implies.
     explicit_messages: BTreeSet<String>,
     /// The files that declare proto3. The pool has some of them as proto2: see [`has_similar_names`].
     proto3_files: BTreeSet<String>,
