@@ -1,4 +1,5 @@
-//! The ids of deleted topics: the only authority for deleting a topic's data on disk or in the bucket.
+//! The ids of deleted topics. If a topic is missing from the image, its data on disk or in the bucket is
+//! deleted only if its id is listed here.
 //!
 //! Absence from an image does not prove a deletion: the metadata log may have lost the topic's records. Only
 //! the newest deletions are kept. Forgetting one is safe, because the data of an unknown topic is kept.

@@ -232,7 +232,8 @@ impl ReplicaCounts {
     }
 }
 
-/// Whether a reassignment that removes `removing` replicas is the automatic growth of an internal topic.
+/// Whether a reassignment that removes `removing` replicas only raises the replication factor of an internal
+/// topic, as the controller does when brokers join.
 pub fn is_growing(topic: &str, removing: usize) -> bool {
     is_internal(topic) && removing == 0
 }
@@ -288,7 +289,7 @@ pub struct Member {
     pub id: i32,
     /// `true` for a voter, `false` for an observer.
     pub is_voter: bool,
-    /// Whether the member has responded to the leader recently.
+    /// Whether the member has responded to the leader recently, and knows the current membership.
     pub is_responding: bool,
     /// Whether the member has committed entries that the leader lacks.
     pub has_diverged: bool,

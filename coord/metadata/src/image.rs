@@ -1,4 +1,4 @@
-//! The metadata image: a pure function of the records replayed so far.
+//! The metadata image: the state that results from the records replayed so far.
 //!
 //! Every shard replays into its own image. A lookup by topic id or name takes one or two hash lookups; names
 //! are also kept sorted for paginated responses. Clones of an image share their topics (`Arc`), so a clone

@@ -1,6 +1,6 @@
 //! The cluster's metadata: an image that is a function of a log of records.
 //!
-//! - [`image`]: [`MetadataImage`], the current state, which only `replay` changes;
+//! - [`image`]: [`MetadataImage`], the current state, built by replaying records;
 //! - [`partition`]: [`PartitionImage`], one partition's state, and the rules for leader and ISR changes;
 //! - [`deletions`]: the ids of deleted topics; [`lineage`]: the history of active controllers;
 //! - `backup`: the state of the backup and of a restore; `conflict`: the causes of replay errors;

@@ -31,8 +31,8 @@ pub struct PartitionImage {
     /// Replicas whose removal left the ISR below `min.insync.replicas`. Nothing has been committed since
     /// (KIP-966).
     pub eligible_leader_replicas: Box<[BrokerId]>,
-    /// Replicas that were in sync or eligible until they lost data. Only an unclean election considers them
-    /// (KIP-966).
+    /// Replicas that were in sync or eligible until they lost data. An unclean election prefers them
+    /// (KIP-966). A replica whose directory is lost is empty, so other replicas may be listed in its place.
     pub last_known_eligible_leader_replicas: Box<[BrokerId]>,
     /// Replicas that a reassignment adds (KIP-455); part of `replicas`.
     pub adding_replicas: Box<[BrokerId]>,
@@ -56,9 +56,9 @@ pub struct PartitionImage {
 pub enum ReplicaCondition {
     /// No damage is known.
     Intact,
-    /// The replica lacks a known set of records.
+    /// The replica's log has missing or corrupt records, or is offline.
     Damaged,
-    /// The replica may lack the end of its log, and cannot detect that.
+    /// Acknowledged records may be missing from the end of the replica's log.
     Incomplete,
 }
 

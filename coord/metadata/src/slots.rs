@@ -14,8 +14,9 @@ pub(super) use assign::SlotAssigner;
 /// A replica belongs to shard `slot mod shards`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Slots {
-    /// The default slot, also for replicas that are added later. Replicas that share a slot replicate from
-    /// core to core.
+    /// The default slot, also for replicas that are added later. Replicas that share a slot have the same
+    /// shard index on brokers with equally many shards, so each leader shard replicates to a single shard of
+    /// each follower.
     pub shared: u32,
     /// Per-broker overrides of `shared`, for brokers that have several directories, or on which the shared
     /// slot would have left the topic unbalanced.

@@ -231,7 +231,7 @@ mod tests {
     }
 
     #[test]
-    fn entries_are_added_once_found_and_removed() {
+    fn acls_are_deduplicated_on_creation_and_deleted_by_filter() {
         let mut image = MetadataImage::new();
         let invalid = AclBinding { principal: "p".into(), ..entry("t") };
         let entries = || vec![Ok(entry("t")), Ok(invalid.clone()), Ok(entry("t")), Ok(entry("u"))];
@@ -334,7 +334,7 @@ mod tests {
     }
 
     #[test]
-    fn quotas_are_altered_independently_per_entity() {
+    fn an_invalid_quota_command_does_not_fail_the_others() {
         let mut image = MetadataImage::new();
         let entity = QuotaEntity::from_parts([("user", Some("a"))]);
         let alter = |changes: &[(&str, Option<f64>)]| AlterQuotas {

@@ -168,7 +168,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_required_configs_of_the_catalog_are_parsed_as_in_validation() {
+    fn the_catalog_config_check_ignores_whitespace_and_the_case_of_booleans() {
         let is_accepted = |policy: &str, unclean: &str| {
             let requested = Configs::from([
                 ("cleanup.policy".to_owned(), policy.to_owned()),
