@@ -1,7 +1,7 @@
 //! State machines without I/O: cluster metadata, replication and coordinators.
 //!
-//! The large parts are crates of their own in this directory, which build in parallel, and are re-exported
-//! here.
+//! The large parts are crates of their own in this directory, which build in parallel. All but `schemas` are
+//! re-exported here.
 //!
 //! | module | crate | owns |
 //! |---|---|---|

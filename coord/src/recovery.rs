@@ -153,7 +153,7 @@ fn after_recovery(mut record: MetadataRecord) -> MetadataRecord {
     record
 }
 
-/// Clears the leader and the ISR, so that the first complete replica to return is elected.
+/// Clears the leader and moves the ISR into the ELR, so that the first ELR member to return is elected.
 fn reset_for_election(state: &mut PartitionImage) {
     state.eligible_leader_replicas =
         state.replicas.iter().copied().filter(|id| state.is_in_isr_or_elr(*id)).collect();
@@ -190,7 +190,7 @@ mod tests {
     }
 
     #[test]
-    fn each_recovery_keeps_the_complete_replicas_eligible_and_reuses_no_epoch_or_id() {
+    fn each_recovery_keeps_the_former_isr_eligible_and_reuses_no_epoch_or_id() {
         let mut before = Survivor::read(&log()).unwrap();
         for count in 1..3 {
             let after = Survivor::read(&recover(before.rebuild(BrokerId(3))).unwrap()).unwrap();

@@ -6,7 +6,7 @@ use crate::error::{SchemaError, invalid};
 
 /// The limit for one schema's text.
 pub const SCHEMA_BYTES_MAX: usize = 1 << 20;
-/// The limit for a decoded or encoded record.
+/// The limit for a decoded record, and for an encoded Avro record.
 pub const RECORD_BYTES_MAX: usize = 16 << 20;
 pub(crate) const NESTING_MAX: usize = 100;
 const CHECK_STEPS_MAX: usize = 1_000_000;

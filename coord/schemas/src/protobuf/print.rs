@@ -1,5 +1,5 @@
-//! Prints a descriptor as `.proto` text. Records name their message by its position, so every message keeps
-//! its position.
+//! Prints a descriptor as `.proto` text. Records identify their message by its index, so messages keep their
+//! order. Map entries and groups are printed with their fields, and may move if the fields are sorted.
 
 use std::collections::{BTreeSet, VecDeque};
 

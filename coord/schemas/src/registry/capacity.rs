@@ -54,7 +54,7 @@ impl State {
         }
         let total = self.memory_bytes() + growth;
         let share = MAX_USED_TO_FREE_RATIO * capacity.checked_sub(total).ok_or(Overflow::Registry)?;
-        // No topic uses more than the total, so only a nearly full registry is scanned.
+        // No topic uses more than the total, so the scan is needed only above three quarters of the capacity.
         if total <= share {
             return Ok(());
         }

@@ -39,8 +39,8 @@ impl State {
     }
 
     /// Adjusts this state so that its import undoes no soft delete in `target`, replaces none of its
-    /// settings, and changes none for the schemas that it has. Returns the scopes whose settings remain
-    /// different.
+    /// settings, and adds no setting to a scope in which it has schemas. Returns the scopes whose settings
+    /// remain different.
     pub fn preserve_changes_in(&mut self, target: &State) -> Vec<String> {
         let is_deleted_in_target = |(key, version): &(&Key, &Arc<Version>)| {
             target.versions.get(*key).is_some_and(|existing| existing.is_deleted && existing.id == version.id)

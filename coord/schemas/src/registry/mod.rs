@@ -11,7 +11,7 @@
 //! | `state` | replay |
 //! | `ids` | the index by id |
 //! | `queries` | lookups |
-//! | `spellings` | the search for other spellings of a schema |
+//! | `spellings` | the search for equivalent schemas with a different text |
 //! | `changes`, `capacity`, `transfer`, `merge` | the rules for changes; the memory limit; import and export; merging two registries |
 //! | `replica` | a copy of the state that follows the log |
 

@@ -1,5 +1,5 @@
-//! Reads and writes the JSON of a version without a tree of values, unless it has metadata or rules. Replay
-//! and lookups spend most of their time on this.
+//! Reads and writes the JSON of a version without building a `serde_json::Value`, unless it has metadata or
+//! rules. Replay and lookups spend most of their time on this.
 
 use std::borrow::Cow;
 use std::sync::OnceLock;
@@ -104,7 +104,7 @@ fn put_text(json: &str, text: &str) -> Option<String> {
     if text.bytes().fold(false, |found, byte| found | (byte < 0x20 && byte != b'\n')) {
         return None;
     }
-    // Counters of one byte let the compiler use wide vectors.
+    // Summing in `u8` lets the compiler use more SIMD lanes.
     let count =
         |chunk: &[u8]| chunk.iter().map(|byte| u8::from(matches!(byte, b'"' | b'\\' | b'\n'))).sum::<u8>();
     let text_end =
@@ -126,8 +126,8 @@ fn put_text(json: &str, text: &str) -> Option<String> {
 /// The schema's text, and the JSON with an empty one. `None` if references precede the text, or if the text
 /// has an uncommon escape.
 ///
-/// A schema is mostly quotes, and serde_json is optimized for long runs between escapes: it takes several
-/// times as long.
+/// A schema has many escaped quotes, and serde_json is optimized for long runs between escapes: it takes
+/// several times as long.
 fn take_text(json: &str) -> Option<(String, String)> {
     let (head, tail) = split_at_text(json)?;
     let (mut bytes, mut text, mut length) = (tail.bytes(), vec![0; tail.len()], 0);

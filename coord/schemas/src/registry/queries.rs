@@ -116,8 +116,8 @@ impl State {
         self.ids.get(id).filter(move |version| version.context() == context)
     }
 
-    /// The context in which to resolve `id` for a client that specifies `subject`. A subject that is not in
-    /// the default context is looked up in the others.
+    /// The context in which to resolve `id` for a client that specifies `subject`. An unqualified subject is
+    /// looked up in the other contexts if the default context lacks the subject or the id.
     pub fn context_for<'a>(&'a self, subject: &'a str, id: i32) -> &'a str {
         let (context, name) = split(subject);
         if !context.is_empty() || name.is_empty() || self.contexts.iter().all(String::is_empty) {
@@ -161,7 +161,7 @@ impl State {
         false
     }
 
-    /// The highest id that a context has issued.
+    /// The highest id that a context has issued or skipped.
     pub fn max_id(&self, context: &str) -> i32 {
         self.max_ids.get(context).copied().unwrap_or(0)
     }

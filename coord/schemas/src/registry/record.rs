@@ -7,10 +7,10 @@
 //! | DELETE_SUBJECT | `subject` | `version`: those up to it are soft-deleted |
 //! | CLEAR_SUBJECT | `subject` | removes soft-deleted versions; only read in imports |
 //! | CONTEXT | `tenant`, `context` | the same; null after a delete |
-//! | MAX_ID | `subject`: a context's prefix | `id`: the highest one ever issued |
-//! | IMPORTED | | `{}`: the schemas of the former registry are here |
+//! | MAX_ID | `subject`: a context's prefix | `id`: the highest one ever issued or skipped |
+//! | IMPORTED | | `{}`: the schemas of the former registry have been imported |
 //! | RESTORED | | `restores`: how often the cluster was restored |
-//! | SKIPPED | | `restores`: for how many of those times ids have jumped ahead |
+//! | SKIPPED | | `restores`: the number of restores for which ids have been skipped |
 //! | NOOP | | null |
 
 use std::sync::Arc;
@@ -42,11 +42,11 @@ pub enum Record {
     Context(String, bool),
     /// Keeps ids up to this one from being issued.
     MaxId(String, i32),
-    /// Ends the wait for an import.
+    /// The schemas of the former registry have been imported, which unblocks registrations.
     Imported,
     /// The cluster has been restored this many times. The restore itself writes it.
     Restored(i32),
-    /// Ids have jumped ahead for this many restores.
+    /// Ids have been skipped for this many restores.
     IdsSkipped(i32),
     /// Changes nothing.
     Noop,
@@ -95,7 +95,7 @@ impl Record {
         Record::from_json(&key?, &value?)
     }
 
-    /// The key and the value. Compaction compares keys as bytes, so each has one spelling.
+    /// The key and the value. Compaction compares keys as bytes, so each key has exactly one encoding.
     pub fn encode(&self) -> (String, Option<String>) {
         let key = |kind: &str, scope: &str| {
             format!(

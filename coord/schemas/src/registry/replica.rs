@@ -73,7 +73,7 @@ impl Replica {
         let mut builder = BatchBuilder::new(BatchOptions::default());
         for (key, value) in records.iter().map(Record::encode) {
             let (key, value) = (Some(key.as_bytes()), value.as_deref().map(str::as_bytes));
-            // A record that cannot be read would stop every node.
+            // A record that cannot be read would block replay on every node.
             decode(key, value)?;
             builder.append(now_ms, key, value, &[]);
         }
@@ -98,8 +98,8 @@ impl Replica {
         SchemaLogRequest { topic_id, next_offset, last_epoch, writer, ..Default::default() }
     }
 
-    /// Applies the successful response to the last request. Returns whether it has reached the end of the
-    /// log.
+    /// Applies a successful response whose request started at this replica's position. Returns whether it has
+    /// reached the end of the log.
     pub fn apply(&mut self, response: &SchemaLogResponse<'_>) -> Result<bool, Error> {
         if response.starts_over {
             *self = Replica::default();

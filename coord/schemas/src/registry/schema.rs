@@ -44,7 +44,7 @@ pub struct Version {
     pub subject: Arc<str>,
     /// The version number.
     pub number: i32,
-    /// Unique within the subject's context.
+    /// Identifies the schema within the subject's context. Several versions may share it.
     pub id: i32,
     /// Identifies the schema across contexts.
     pub guid: Uuid,

@@ -40,7 +40,7 @@ pub struct State {
 
 impl State {
     pub fn replay(&mut self, record: Record) {
-        // Inserting finds the replaced version without another search.
+        // `insert` accounts for the memory of a version itself, which saves a lookup of the replaced one.
         if !matches!(record, Record::Schema(_)) {
             self.memory_bytes = self.memory_bytes.saturating_add_signed(self.growth(&record));
         }

@@ -6,7 +6,8 @@ use super::state::State;
 use super::subject;
 
 impl State {
-    /// Records that rebuild the state. The highest ids come first, so that none is issued during an import.
+    /// Records that rebuild the state. The `MaxId` records come first, so that no exported id is issued again
+    /// during an import.
     pub fn export(&self) -> impl Iterator<Item = Record> {
         let max_ids =
             self.max_ids.keys().map(|context| Record::MaxId(context.clone(), self.last_used_id(context)));

@@ -1,4 +1,4 @@
-//! Any sequence of changes keeps the meaning of ids, and survives compaction and export.
+//! No sequence of changes assigns an id to another schema, and the state survives compaction and export.
 
 use std::collections::BTreeMap;
 
@@ -48,7 +48,7 @@ proptest! {
     }
 
     #[test]
-    fn ids_keep_their_meaning(steps in prop::collection::vec((0..7, select(&["a", "b", ":.c:a"][..]), 1..4, any::<bool>()), 0..60)) {
+    fn an_id_never_changes_its_schema(steps in prop::collection::vec((0..7, select(&["a", "b", ":.c:a"][..]), 1..4, any::<bool>()), 0..60)) {
         let (mut state, mut log, mut meanings) = (State::default(), Vec::new(), BTreeMap::new());
         for (action, subject, number, flag) in steps {
             let decided = match action {

@@ -72,7 +72,7 @@ fn records_have_the_encoding_of_the_specification() {
 }
 
 #[test]
-fn a_decimal_keeps_its_amount_or_is_rejected() {
+fn a_decimal_keeps_its_value_or_is_rejected() {
     let decimal = |precision: u32, scale: u32| {
         parse(
             Avro,

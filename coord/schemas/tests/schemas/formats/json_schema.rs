@@ -4,7 +4,7 @@ use schemas::Format::Json;
 use super::{assert_invalid, assert_verdicts, parse, try_parse};
 
 #[test]
-fn a_reader_may_only_be_looser() {
+fn compatibility_follows_the_rule_for_each_keyword() {
     assert_verdicts(
         |keywords| parse(Json, &format!("{{{keywords}}}")),
         r##"

@@ -47,7 +47,7 @@ fn assert_verdicts(parse: impl Fn(&str) -> ParsedSchema, table: &str) {
 }
 
 #[test]
-fn a_long_prefix_cannot_be_multiplied_by_many_names() {
+fn the_total_size_of_qualified_names_is_limited() {
     let (long, many) = ("a".repeat(20_000), |item: &str| vec![item; 3000].join(","));
     let messages: String = (0..1500).map(|index| format!("message M{index}{{}}")).collect();
     let (aliases, objects, refs) = (many(r#""b""#), many("{}"), many(r##"{"$ref":"#b"}"##));

@@ -206,7 +206,7 @@ fn a_message_after_a_map_is_never_mistaken_for_another() {
 }
 
 #[test]
-fn schemas_that_protoc_accepts_have_one_normal_form() {
+fn similar_field_names_round_trip_and_float_defaults_are_normalized() {
     let text = "syntax = \"proto3\";\n\nmessage M {\n  bool _id = 1;\n  bool id = 2;\n}\n";
     let schema = parse(Protobuf, &parse(Protobuf, text).serialized().unwrap());
     assert_eq!(schema.text(false).unwrap(), text);
@@ -218,7 +218,7 @@ fn schemas_that_protoc_accepts_have_one_normal_form() {
 }
 
 #[test]
-fn confluent_options_resolve_in_a_package_with_that_word() {
+fn confluent_options_resolve_in_a_package_whose_name_contains_confluent() {
     let field = r#"int32 d = 1 [(confluent.field_meta) = { doc: "x" }];"#;
     let text = format!("syntax = 'proto3'; package io.confluent.ksql; message V {{ {field} }}");
     assert_eq!(parse(Protobuf, &text).decode(&[0, 8, 7]).unwrap(), r#"{"d":7}"#);

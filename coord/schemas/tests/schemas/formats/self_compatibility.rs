@@ -1,4 +1,5 @@
-//! Every schema is compatible with itself, and with a copy that differs only in its documentation.
+//! Every schema is compatible with itself, and with a copy that differs only in its documentation or, for
+//! Protobuf, in a file option.
 
 use proptest::collection::vec;
 use proptest::prelude::*;
@@ -9,7 +10,7 @@ use serde_json::{Value, json};
 
 use super::parse;
 
-/// A placeholder for the documentation in generated schemas.
+/// A placeholder for the text that differs in the copy of a generated schema.
 const DOC: &str = "DOC";
 /// A placeholder for a number that occurs only once in a schema.
 const UNIQUE: char = '@';

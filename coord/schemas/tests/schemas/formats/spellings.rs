@@ -6,7 +6,7 @@ use schemas::{Format, ParsedSchema, Source};
 
 use super::parse;
 
-/// How many parts of their identities two texts share.
+/// How many leading parts of the identities of two texts are equal.
 fn shared_parts(format: Format, texts: [&str; 2]) -> usize {
     let [one, other] = texts.map(|text| parse(format, text).identity(false).unwrap());
     one.iter().zip(&other).take_while(|(one, other)| one == other).count()
@@ -14,7 +14,7 @@ fn shared_parts(format: Format, texts: [&str; 2]) -> usize {
 
 /// Asserts that all texts have the same identity, and that each is found as a possible spelling of the
 /// others.
-fn assert_one_schema(format: Format, texts: &[&str]) {
+fn assert_equivalent(format: Format, texts: &[&str]) {
     let schema = |text: String| Schema { format, text, ..Schema::default() };
     for stored in texts {
         let mut state = State::default();
@@ -31,7 +31,7 @@ fn assert_one_schema(format: Format, texts: &[&str]) {
 
 #[test]
 fn avro_is_the_same_after_java_has_printed_it() {
-    assert_one_schema(
+    assert_equivalent(
         Format::Avro,
         &[
             r#"/* "name": "x" */ {"name": "a.P", "type": "record", "doc": "\u00e9", "aliases": ["B", "A", "B"], "fields": [
@@ -62,7 +62,7 @@ fn a_fraction_is_not_equivalent_to_an_integer_that_avro_requires() {
 
 #[test]
 fn json_schema_is_the_same_in_any_order_and_notation() {
-    assert_one_schema(
+    assert_equivalent(
         Format::Json,
         &[
             r#"{"properties": {"a": {"minimum": 0.0000001}, "b": {"const": 10.0}}, "required": ["b", "a"], "title": "a\/b"}"#,
@@ -73,7 +73,7 @@ fn json_schema_is_the_same_in_any_order_and_notation() {
 
 #[test]
 fn protobuf_is_the_same_after_java_has_printed_it() {
-    assert_one_schema(
+    assert_equivalent(
         Format::Protobuf,
         &[
             r#"package p; import "confluent/meta.proto"; import "google/type/date.proto";
