@@ -201,7 +201,7 @@ fn unescape(characters: &mut std::str::Chars<'_>) -> Option<char> {
     })
 }
 
-/// The path of a `keyTab` option, which may be a `file:` URL.
+/// The path in an option such as `keyTab`, which may be a `file:` URL.
 pub fn without_file_scheme(path: &str) -> &str {
     ["file://", "file:", "FILE:"].into_iter().find_map(|scheme| path.strip_prefix(scheme)).unwrap_or(path)
 }

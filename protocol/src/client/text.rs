@@ -95,7 +95,7 @@ mod tests {
     }
 
     #[test]
-    fn invalid_text_is_rejected_with_its_line_number() {
+    fn invalid_text_is_rejected_with_its_line_number_or_a_utf_16_hint() {
         assert!(
             decode(b"a\nb\xfc\n")
                 .is_err_and(|reason| reason.to_string().starts_with("line 2 is not valid UTF-8"))

@@ -1,5 +1,5 @@
-//! SCRAM: both sides prove that they know the password, and neither sends it (RFC 5802, 7677). Without
-//! channel binding, as in Kafka.
+//! SCRAM: mutual authentication without sending the password (RFC 5802, 7677). Without channel binding, as in
+//! Kafka.
 //!
 //! ```text
 //! client: n,,n=USER,r=CLIENT'S NONCE[,tokenauth=true]
@@ -102,7 +102,7 @@ impl Mechanism {
     }
 }
 
-/// Encodes in the base64 variant of SCRAM messages and user files.
+/// Encodes in standard, padded base64, as in SCRAM messages and the users file.
 pub fn to_base64(bytes: &[u8]) -> String {
     BASE64.encode(bytes)
 }

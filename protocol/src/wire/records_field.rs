@@ -7,7 +7,7 @@ use super::Few;
 /// The record batches of a produce request or a fetch response.
 #[derive(Debug, Clone)]
 pub enum Records<'a> {
-    /// A part of the frame that was decoded.
+    /// Borrowed bytes: a part of a decoded frame, or a sender's batches, which encoding copies.
     Borrowed(&'a [u8]),
     /// Slices of caches or read buffers, which are sent in order without being concatenated.
     Shared(Few<Bytes>),

@@ -140,9 +140,9 @@ mod planted {
 
     use super::*;
 
-    /// Bugs that the model of `coord::replica` finds with hand-written schedules.
+    /// Bugs that the model of `coord::replica` finds, the first two with scripted schedules.
     ///
-    /// - A rejected proposal that is later accepted does not occur within 400 seeds.
+    /// - A rejected ISR change that is later accepted does not occur within 400 seeds.
     /// - A process starts its replicas only after it has replayed its own registration, which follows all
     ///   metadata that an earlier incarnation saw. Its metadata is therefore never older than its log.
     /// - A sync cannot report truncated records as durable, because the engine waits for it before

@@ -1,5 +1,5 @@
-//! A small reference model of the znode tree, which replays records and executes requests. It shares no logic
-//! with `coord::znode`.
+//! A small reference model of the znode tree, which replays records and executes requests. It shares only
+//! record decoding and path splitting with `coord::znode`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
