@@ -69,7 +69,7 @@ pub(super) struct Client {
     pub(super) restored: RestoredNodes,
     /// The session id, set by the connect request.
     pub(super) session: Option<i64>,
-    /// The highest zxid that the client has seen, or will see before the next response.
+    /// The highest zxid that the client reported when connecting, or that a response to it has depended on.
     pub(super) seen_zxid: i64,
     /// The xid, opcode and path of the admin request in flight. Later frames wait in `deferred_frames`.
     pub(super) admin_request: Option<(i32, i32, String)>,

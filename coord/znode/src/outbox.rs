@@ -11,7 +11,7 @@ use super::watches::ConnectionId;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Item {
-    /// A response, with the arrival time of its request.
+    /// A response, with the time at which it was queued.
     Response(Vec<u8>, MonotonicMs),
     /// A watch event.
     Event(Vec<u8>),
@@ -107,7 +107,7 @@ impl Outbox {
             + self.ready.get(&connection).map_or(0, |delivery| delivery.bytes.len())
     }
 
-    /// Queues a response that depends on `zxid`, to a request that arrived at `now`.
+    /// Queues a response that depends on `zxid`. Its latency is measured from `now`.
     pub fn push_response(&mut self, connection: ConnectionId, zxid: i64, frame: Vec<u8>, now: MonotonicMs) {
         self.push(connection, zxid, Item::Response(frame, now));
     }
@@ -160,8 +160,8 @@ impl Outbox {
             let queue = self.queues.get_mut(&connection).expect("a waiting connection has a queue");
             let delivery = self.ready.entry(connection).or_default();
             while let Some((_, item)) = queue.items.pop_front_if(|(zxid, _)| *zxid <= self.committed) {
-                if let Item::Response(_, received) = &item {
-                    self.latencies.record(now - *received);
+                if let Item::Response(_, queued_at) = &item {
+                    self.latencies.record(now - *queued_at);
                 }
                 queue.bytes -= item.bytes();
                 self.queued_bytes -= item.bytes();

@@ -18,8 +18,8 @@ pub fn is_built_in(path: &str) -> bool {
 }
 
 /// Whether a path is valid by ZooKeeper's rules (`PathUtils.validatePath`): it begins with a slash, and has
-/// no empty, `.` or `..` components and no unprintable characters. In addition, it may have at most
-/// `DEPTH_MAX` components.
+/// no empty, `.` or `..` components, no control or private-use characters, and none from U+FFF0 up, which
+/// excludes most emoji. In addition, it may have at most `DEPTH_MAX` components.
 pub fn is_valid(path: &str) -> bool {
     let Some(names) = path.strip_prefix('/') else { return false };
     if names.is_empty() {

@@ -197,8 +197,8 @@ impl ZnodeCoordinator {
         output
     }
 
-    /// Returns the zxid that a response must wait for to prove that this node is still the leader. With other
-    /// replicas, that requires committing a no-op record.
+    /// Returns the zxid that a response must wait for to prove that this broker is still the leader. With
+    /// other replicas, that requires committing a no-op record.
     pub(super) fn confirm_leadership(&mut self) -> (i64, Output) {
         if !self.is_replicated {
             return (self.last_zxid(), Output::default());

@@ -122,8 +122,9 @@ impl View {
         self.is_protected = is_protected;
     }
 
-    /// The ACL of all virtual nodes. ZooKeeper clients are not Kafka principals, so on a protected cluster
-    /// or one with a SASL listener, only super users have access.
+    /// The ACL that is enforced on all virtual nodes. ZooKeeper clients are not Kafka principals, so only
+    /// super users have access if this broker requires authentication or enforces ACLs, or if any broker has
+    /// a SASL listener.
     pub fn acl(&self) -> &'static [Acl<'static>] {
         static OPEN: [Acl<'static>; 1] = [Acl::OPEN];
         if self.is_protected || self.has_sasl_listener { &[] } else { &OPEN }

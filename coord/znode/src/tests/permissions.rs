@@ -64,7 +64,7 @@ fn each_request_needs_the_permission_that_zookeeper_requires() {
 }
 
 #[test]
-fn watches_that_are_set_again_report_only_readable_nodes() {
+fn restored_watches_report_only_readable_nodes() {
     for (permissions, events) in [(READ, 3), (ALL & !READ, 0)] {
         let (mut server, client) = tree("/p", permissions);
         let paths = [vec!["/p", "no path", "/brokers//"], vec!["/p"], vec!["/p"], vec![], vec![]];
