@@ -1,4 +1,4 @@
-//! Checks that need the state of the nodes. They run after every event or at the end of a run.
+//! Checks that need the state of the nodes. They run after every event, or once the faults have ended.
 
 use broker_engine::controller::{ControllerHost, health};
 use broker_engine::replication::Host;

@@ -93,8 +93,8 @@ fn invalid_operations_are_rejected_with_zookeepers_errors() {
     assert_eq!(server.delete(&client, "/a"), Err(ErrorCode::NOT_EMPTY));
     assert_eq!(server.delete(&client, "/zookeeper"), Err(ErrorCode::BAD_ARGUMENTS));
     assert_eq!(server.delete(&client, "/none"), Err(ErrorCode::NO_NODE));
-    let old = Request::Op(Op::SetData { path: "/a", data: None, version: 3 });
-    assert_eq!(server.call(&client, &old, |_| ()), Err(ErrorCode::BAD_VERSION));
+    let wrong_version = Request::Op(Op::SetData { path: "/a", data: None, version: 3 });
+    assert_eq!(server.call(&client, &wrong_version, |_| ()), Err(ErrorCode::BAD_VERSION));
     assert_eq!(server.call(&client, &Request::Reconfig, |_| ()), Err(ErrorCode::RECONFIG_DISABLED));
 }
 
@@ -165,7 +165,7 @@ fn an_acl_grants_access_only_to_matching_clients() {
 }
 
 #[test]
-fn a_full_tree_rejects_only_writes_that_grow_it() {
+fn a_full_tree_rejects_growth_but_allows_shrinking_and_deletion() {
     let mut server = Server::with_settings(ZnodeSettings { memory_bytes: 2_000, ..ZnodeSettings::default() });
     let client = server.connect();
     let mut created = 0;

@@ -1,5 +1,5 @@
-//! A consumer that reads every data partition, from leaders and followers. It must see each record after its
-//! start offset exactly once and in order.
+//! A consumer that reads every data partition, from leaders and followers. It must see each record from its
+//! start offset on exactly once and in order, unless the record was deleted or compacted away.
 //!
 //! It starts at the offset that ListOffsets returns. Like a real client, it validates its position with the
 //! leader before it fetches in a new leader epoch (KIP-320). If the leader does not know the position's

@@ -57,7 +57,7 @@ pub(crate) struct ClientEnv<'a> {
     pub connections: &'a [Option<u64>],
     /// The number of brokers, for bootstrapping.
     pub broker_count: i32,
-    /// Whether the faults have ended. Clients then finish their work and start nothing new.
+    /// Whether the faults have ended. Clients then stop generating load, and finish their work.
     pub faults_ended: bool,
 }
 

@@ -1,5 +1,6 @@
-//! One instance of a transactor. Its steps are sequential, except that the batches of a transaction are sent
-//! concurrently, and with transaction protocol version 2 so is its offset commit.
+//! One instance of a transactor. Its steps are sequential, except that a transaction writes to different
+//! partitions concurrently. With transaction protocol version 2, all its batches and its offset commit are
+//! sent concurrently.
 
 use std::collections::BTreeSet;
 
@@ -29,7 +30,7 @@ pub(crate) struct Instance {
     config: TransactorConfig,
     number: u32,
     base: ClientBase<Step>,
-    /// The current steps, which may run in any order.
+    /// The steps of the current phase that have not completed yet.
     steps: BTreeSet<Step>,
     producer: Option<Producer>,
     /// The next input offset to process, if known.
