@@ -2,7 +2,7 @@
 //!
 //! - `catalog`: the coordinator of one partition of `__remote_logs`;
 //! - `record`: its commands and records;
-//! - `step`: the active controller's requests to the brokers for restore points, restores and clones.
+//! - `step`: the requests to all brokers for restore points, restores, clones and partition recovery.
 
 mod catalog;
 mod record;

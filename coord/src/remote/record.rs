@@ -14,7 +14,7 @@ use storage::{TopicIdPartition, wire_struct};
 
 use crate::coordinator::CoordinatorRecord;
 
-/// A replica's request about its partition. The reply is the resulting manifest, or `None` for `Discard`.
+/// A request about one partition. The reply is the resulting manifest, or `None` for `Discard`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Command {
     /// Reads the manifest.

@@ -1,4 +1,5 @@
-//! The requests that the active controller sends to every shard of the brokers, and their merged reports.
+//! The requests that are sent to every shard of the brokers, and their merged reports. The active controller
+//! sends them, except `AbortTransactions`, which the leader of a recovered partition sends.
 
 use storage::remote::PackId;
 use storage::remote::codec::Document;
@@ -6,7 +7,8 @@ use storage::{LeaderEpoch, ProducerId, TopicIdPartition, wire_enum, wire_struct}
 use uuid::Uuid;
 
 /// A request to all shards, sent with a random token that identifies the operation, such as a clone or a
-/// *round* (one attempt to take a restore point). A step whose report [is busy](Report::is_busy) is retried.
+/// *round* (one attempt to take a restore point); `AbortTransactions` uses token 0. A step whose report
+/// [is busy](Report::is_busy) is retried.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Step {
     /// Begins a round, and reports the broker's settings.
@@ -14,9 +16,9 @@ pub enum Step {
     /// Makes transaction coordinators hold back responses and markers, for at most the given number of
     /// milliseconds.
     Pause(u32),
-    /// Captures the end offsets (*cuts*) of the group and znode logs for the restore point.
+    /// Captures the end offsets (*cuts*) of the group, znode and schema logs for the restore point.
     CutInternal,
-    /// Captures the end offsets of the other logs.
+    /// Captures the end offsets of the logs of non-internal topics.
     CutData,
     /// Ends the pause, and fails if it has expired.
     Resume,

@@ -177,7 +177,8 @@ impl SharePartition {
 
     /// Returns the number of records of a run that the fetch acquires, and charges them to `budget`. Records
     /// that keep failing are delivered in ever smaller groups, and alone on their last attempt, so that a
-    /// poison record does not exhaust the delivery attempts of its neighbors.
+    /// poison record does not exhaust the delivery attempts of its neighbors. This applies only if the
+    /// delivery limit is above 2.
     fn take_from_budget(&self, length: i64, delivery_count: i16, budget: &mut FetchBudget) -> i64 {
         let limit = self.config.delivery_limit;
         let halvings = delivery_count - (limit - limit / 2).max(2) + 1;

@@ -228,36 +228,36 @@ proptest! {
     #[test]
     fn every_record_is_finished_once_despite_failed_writes_and_failovers(steps in prop::collection::vec((0..12u8, 1..4u64, 1..12i64), 0..150)) {
         let mut leader = Leader::new(|config| (config.max_in_flight, config.dead_letter_topic) = (30, Some("dlq.t".into())));
-        let (mut locks, mut accepted, mut durable) = (BTreeMap::new(), BTreeSet::new(), BTreeSet::new());
+        let (mut locks, mut finished, mut durable) = (BTreeMap::new(), BTreeSet::new(), BTreeSet::new());
         let drain = [(9, 1, 1), (0, 1, 1), (3, 1, 0), (7, 1, 1)].repeat(LOG_END as usize + 2);
         for (step, holder, number) in steps.into_iter().chain(drain) {
             match step {
                 0..=2 => for offset in leader.fetch_as(holder, number, step < 2).into_iter().flat_map(|(range, _)| range) {
-                    prop_assert!(locks.insert(offset, holder).is_none() && !accepted.contains(&offset));
+                    prop_assert!(locks.insert(offset, holder).is_none() && !finished.contains(&offset));
                 },
                 3..=6 => if let Some((&offset, &owner)) = locks.iter().nth(number as usize) {
                     let kind = [Accept, Accept, Release, Reject][usize::from(step - 3)];
                     prop_assert_eq!(leader.ack(owner + 1, offset..offset + 1, kind), NOT_HELD);
                     prop_assert_eq!(leader.ack(owner, offset..offset + 1, kind), Ok(()));
                     locks.remove(&offset);
-                    accepted.extend((kind == Accept).then_some(offset));
+                    finished.extend((kind == Accept).then_some(offset));
                 },
                 7 | 8 => {
                     for (range, ..) in leader.partition.dead_letters().collect::<Vec<_>>() {
-                        prop_assert!(range.clone().all(|offset| accepted.insert(offset)));
+                        prop_assert!(range.clone().all(|offset| finished.insert(offset)));
                         leader.partition.archive(range);
                     }
                     leader.write();
-                    durable = accepted.clone();
+                    durable = finished.clone();
                 }
                 9 => {
                     leader.advance(30_000);
-                    (locks, durable) = (BTreeMap::new(), accepted.clone());
+                    (locks, durable) = (BTreeMap::new(), finished.clone());
                 }
                 10 => if let Some(changes) = leader.partition.begin_write() { leader.partition.write_failed(&changes); },
                 _ => {
                     leader.fail_over();
-                    (locks, accepted) = (BTreeMap::new(), durable.clone());
+                    (locks, finished) = (BTreeMap::new(), durable.clone());
                 }
             }
             prop_assert_eq!(leader.stored.finished_count(), durable.len() as i64);

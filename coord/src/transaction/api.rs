@@ -74,7 +74,8 @@ pub struct Marker {
     /// The producer of the transaction. With version 2, the epoch is above that of its batches.
     pub producer: Producer,
     pub is_commit: bool,
-    /// The transaction version (KIP-890) with which the transaction ended.
+    /// The transaction version (KIP-890) with which the transaction ended, or 0 if the marker has the
+    /// reserved epoch (`i16::MAX`).
     pub version: i16,
     pub partitions: Partitions,
 }

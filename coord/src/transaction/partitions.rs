@@ -69,7 +69,7 @@ impl TransactionCoordinator {
     pub(super) fn verify(&self, id: &str, producer: Producer, partitions: &Partitions) -> TransactionReply {
         match self.check_producer(id, producer) {
             Err(code) => TransactionReply::Rejected(code),
-            // The transaction has ended or is ending, so the batch is too late.
+            // The transaction has not started, is ending or has ended.
             Ok(stored) if stored.state != TransactionState::Ongoing => {
                 TransactionReply::Rejected(ErrorCode::INVALID_TXN_STATE)
             }

@@ -16,7 +16,7 @@ mod limits;
 
 const ID: &str = "payments";
 const TIMEOUT_MS: i32 = 60_000;
-/// Close to `LAST_EPOCH`, so that every code path reaches epoch exhaustion.
+/// Close to `LAST_EPOCH`, so that a few epoch bumps exhaust the epochs.
 const FIRST_EPOCH: i16 = LAST_EPOCH - 3;
 
 struct Harness {

@@ -517,8 +517,7 @@ impl World {
                     assert!(group.members().len() > 0 && group.protocol_name().is_some());
                     assert!(group.leader_id().is_some_and(|leader| group.member(leader).is_some()));
                     for member in group.members() {
-                        // A member's assignment is the one that the leader sent, or empty if the leader
-                        // omitted the member.
+                        // The stored assignment equals the one that the member received, if any.
                         let received = self.observed[group_id]
                             .assignments
                             .get(&(group.generation_id(), member.member_id.to_string()));
