@@ -55,7 +55,7 @@ impl<'a> ConnectResponse<'a> {
 pub struct ReplyHeader {
     /// The request's xid, or a reserved one from [`super::xid`].
     pub xid: i32,
-    /// The latest zxid of the tree.
+    /// In a response, the latest zxid of the tree, or -1 if it is not reported.
     pub zxid: i64,
     /// If this is not OK, the response has no body.
     pub error: ErrorCode,

@@ -152,7 +152,7 @@ pub mod permission {
 pub struct Acl<'a> {
     /// A bit set of [`permission`] values.
     pub permissions: i32,
-    /// The scheme that interprets `id`: `world`, `auth`, `digest`, `ip`.
+    /// The scheme that interprets `id`: `world`, `auth`, `digest`, `ip`, `sasl` or `x509`.
     pub scheme: Cow<'a, str>,
     /// The identity that is granted the permissions.
     pub id: Cow<'a, str>,

@@ -35,9 +35,9 @@ words! {
     Dump = "dump",
     /// Prints the server's environment.
     Envi = "envi",
-    /// Prints the trace mask.
+    /// Prints the trace mask, which is always 0 in this server.
     Gtmk = "gtmk",
-    /// Lists recent digests of the tree.
+    /// In ZooKeeper, lists recent digests of the tree. This server computes none.
     Hash = "hash",
     /// Reports whether the server is read-only.
     Isro = "isro",
@@ -51,7 +51,7 @@ words! {
     Srvr = "srvr",
     /// Prints the server statistics and the connections.
     Stat = "stat",
-    /// Sets the trace mask.
+    /// In ZooKeeper, sets the trace mask. It has no effect in this server.
     Stmk = "stmk",
     /// Lists watches by session.
     Wchc = "wchc",

@@ -9,7 +9,8 @@
 //! | `gzip`, `snappy`, `lz4`, `zstd` | one framing each |
 //!
 //! Compressed data is untrusted. Every reader therefore works in blocks, counts its output against the
-//! caller's limit, and never allocates based on a declared length alone.
+//! caller's limit, and never allocates based on a declared length alone. The exception is zstd, which
+//! reserves address space for the window that a frame declares.
 
 mod codec;
 mod compress;

@@ -14,7 +14,7 @@ use zstd::{
 
 use super::{Compression, CompressionError};
 
-/// The size of the buffer for decompressed data: at most one zstd block.
+/// The size of the buffer for decompressed data.
 const BLOCK_BYTES: usize = 64 << 10;
 /// A decoder that has produced more output than this is not cached, because its window may be large.
 const MAX_CACHED_DECODER_OUTPUT_BYTES: usize = 8 << 20;

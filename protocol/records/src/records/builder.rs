@@ -91,7 +91,7 @@ impl BatchBuilder {
 
     /// A builder for the batch that replaces `batch` during compaction. It keeps the offset range, sequences,
     /// producer, leader epoch, codec and timestamp type, regardless of which records are appended. Without
-    /// records, the header remains to preserve the producer's state.
+    /// records, the header remains to preserve the producer's state, and its codec is reset to none.
     ///
     /// # Errors
     /// [`BatchError::UnsupportedCompression`].

@@ -106,7 +106,7 @@ impl Attributes {
     }
 
     /// Whether the records are for Kafka itself (transaction markers, quorum control records) and hidden from
-    /// clients.
+    /// applications.
     pub fn is_control(self) -> bool {
         self.has(Self::CONTROL)
     }

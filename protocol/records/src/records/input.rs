@@ -1,5 +1,4 @@
-//! Byte sources for scanning records: a slice, or a streaming decompressor that never holds the whole
-//! payload.
+//! Byte sources for scanning records: a slice, or a streaming decompressor that holds one block at a time.
 
 use super::schema_id::IdSink;
 use super::{

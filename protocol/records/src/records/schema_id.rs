@@ -143,7 +143,8 @@ impl SchemaIds {
         }
     }
 
-    /// The distinct ids; `None` if a record lacks an id or there are more than `DISTINCT_MAX`.
+    /// The distinct ids; `None` if a selected, non-null key or value lacks an id, or there are more than
+    /// `DISTINCT_MAX`.
     pub fn all(&self) -> Option<&[(Part, SchemaId)]> {
         self.is_complete.then_some(&self.found)
     }

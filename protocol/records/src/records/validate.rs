@@ -36,8 +36,8 @@ pub enum Origin {
     Client,
     /// A coordinator of this cluster: control batches are allowed.
     Coordinator,
-    /// The partition's leader: offsets are assigned already, and compaction may have left gaps and empty
-    /// batches.
+    /// An existing log, such as that of a migration's source cluster: offsets are assigned already, and
+    /// compaction may have left gaps and empty batches.
     Replication,
 }
 
