@@ -17,13 +17,13 @@ use storage::{AbortedTransaction, Offset, TopicIdPartition};
 
 use super::shard::StoredBatch;
 
-/// The group id of a transactor is this prefix followed by its index.
+/// The group id of a transactor is this prefix followed by its number.
 pub(crate) const GROUP_PREFIX: &str = "copiers-";
 
 /// Identifies one transaction within a run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct TransactionId {
-    /// The client's index.
+    /// The client's number among the transactors.
     pub transactor: u32,
     /// The client's instance.
     pub instance: u32,

@@ -96,7 +96,7 @@ impl LogModel {
 
     /// Compares the batches that were read at `from` with the model, and describes any mismatch.
     pub(crate) fn read_mismatch(&self, from: Offset, batches: &[StoredBatch]) -> Option<String> {
-        // The model omits batches below the log start offset, which only replicas can read.
+        // The model omits batches below the log start offset, which may have advanced during the read.
         let start = self.appended.start();
         let batches = &batches[batches.partition_point(|batch| batch.span.end_offset <= start)..];
         let expected = self.appended.batches_from(batches.first()?.span.base_offset);

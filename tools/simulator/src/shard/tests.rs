@@ -311,7 +311,7 @@ fn a_partition_that_is_reassigned_back_starts_with_an_empty_log() {
 }
 
 #[test]
-fn a_compacted_log_is_suspect_if_a_snapshot_may_hide_the_removal_of_its_replica() {
+fn a_compacted_log_may_lack_tombstones_if_a_snapshot_may_hide_the_removal_of_its_replica() {
     let adding = PartitionImage {
         leader_epoch: LeaderEpoch(2),
         partition_epoch: 2,
@@ -326,7 +326,7 @@ fn a_compacted_log_is_suspect_if_a_snapshot_may_hide_the_removal_of_its_replica(
         (OFFSETS_TOPIC, PartitionImage { in_sync_replicas: [OTHER, LOCAL].into(), ..adding.clone() }, false),
         (OFFSETS_TOPIC, PartitionImage { eligible_leader_replicas: [LOCAL].into(), ..adding.clone() }, false),
     ];
-    for (name, state, is_suspect) in cases {
+    for (name, state, may_lack_tombstones) in cases {
         let mut broker = Broker::new();
         let configs = match name {
             OFFSETS_TOPIC => vec![("cleanup.policy".into(), "compact".into())],
@@ -345,7 +345,7 @@ fn a_compacted_log_is_suspect_if_a_snapshot_may_hide_the_removal_of_its_replica(
         let offsets = broker.machine.log(partition(1)).unwrap().offsets();
         assert_eq!(offsets.log_end_offset, Offset(1), "{context}");
         let replica = broker.machine.shard().replicas().get(&partition(1)).unwrap();
-        assert_eq!(replica.may_lack_tombstones(), is_suspect, "{context}");
+        assert_eq!(replica.may_lack_tombstones(), may_lack_tombstones, "{context}");
     }
 }
 

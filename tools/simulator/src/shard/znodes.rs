@@ -1,4 +1,5 @@
-//! The shard as the host of the znode tree. Clients connect to the tree's leader, so nothing is relayed.
+//! The shard as the host of the znode tree. Nothing is relayed: a broker that does not lead the tree closes
+//! the client's connection.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::rc::Rc;

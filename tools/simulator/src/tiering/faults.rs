@@ -281,8 +281,8 @@ impl World {
         }
     }
 
-    /// Damages the only copy of some records. The health check must fail until an operator restores the
-    /// chunk.
+    /// Damages a chunk that may be the only copy of its records. The health check must fail unless the
+    /// brokers replace the chunk. Afterwards the damage is undone, as an operator would do.
     fn damage_chunk_temporarily(&mut self) {
         let mut chunks = self.recent_chunks();
         chunks.retain(|(id, _)| {

@@ -1,6 +1,6 @@
 //! Tiered storage in the simulation. `bucket` is the object store, `points` checks its restore points,
-//! `catalog` checks manifests and seeded producer state, `restore` ends a run by restoring a new cluster, and
-//! `faults` destroys objects and catalogs or copies a cluster.
+//! `catalog` checks manifests and the producer state after a full truncation, `restore` ends a run by
+//! restoring a new cluster, and `faults` destroys objects and catalogs or copies a cluster.
 
 mod bucket;
 mod catalog;
