@@ -37,7 +37,8 @@ pub(crate) struct Profile {
     pub(super) idle_from_us: Option<u64>,
     /// Whether the non-voting nodes are added while the cluster runs.
     pub(super) adds_nodes_late: bool,
-    /// Whether the controller rebalances replicas and grows internal topics.
+    /// Whether the controller rebalances replicas and raises the replication factor of `__consumer_offsets`
+    /// to 3.
     pub(super) rebalances: bool,
     /// A bit set of the enabled fault kinds; see [`Profile::allows`].
     fault_kinds: u64,
@@ -315,7 +316,7 @@ impl World {
         }
     }
 
-    /// Ends all faults and starts the stopped nodes.
+    /// Ends the faults and starts the stopped nodes. Pauses and already scheduled crashes still take effect.
     pub(super) fn heal(&mut self) {
         self.faults_ended = true;
         self.network.unblock_all();

@@ -10,7 +10,8 @@ use super::client::{first_sequence, sequence_after};
 use super::compaction::CompactionModel;
 use super::shard::{LogContent, StoredBatch};
 
-/// An acknowledged batch, with the times of its creation and its acknowledgement.
+/// An acknowledged batch, with the times of its creation (its first send, if it is transactional) and its
+/// acknowledgement.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct AcknowledgedBatch {
     pub(super) invoked_us: u64,
@@ -34,7 +35,7 @@ pub(crate) struct History {
     pub(super) requested_log_start: Offset,
     /// The highest offset of an acknowledged DeleteRecords.
     pub(super) acknowledged_log_start: Offset,
-    /// The base offset of each producer's last acknowledged batch.
+    /// The base offset of each non-transactional producer's last acknowledged batch.
     pub(super) last_acknowledged: BTreeMap<i64, Offset>,
     /// Set if the topic is compacted.
     pub(super) compaction: Option<CompactionModel>,

@@ -1,8 +1,8 @@
 //! Deterministic simulation of a whole cluster, in one thread and in virtual time.
 //!
 //! The broker's real controller, replication, coordinators and storage run on simulated disks and a simulated
-//! network. A seed determines all events and faults, so a run replays exactly. Invariants are checked after
-//! every event.
+//! network. A seed determines all events and faults, so a run replays exactly. Most invariants are checked
+//! as events occur, and the others at the end of a run.
 //!
 //! | module | contents |
 //! |---|---|

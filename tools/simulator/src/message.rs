@@ -80,7 +80,7 @@ pub(crate) enum LinkPayload {
     Closed,
 }
 
-/// A command of the admin client.
+/// An administrative command, from the admin client or a share group member.
 #[derive(Debug, Clone)]
 pub(crate) enum AdminCommand {
     CreateTopics(Vec<NewTopic>),
@@ -270,7 +270,8 @@ pub(crate) enum Response {
     SchemaLog(protocol::messages::SchemaLogResponse<'static>),
     /// The offsets that a share fetch has acquired.
     Acquired(Vec<i64>),
-    /// The number of finished records in each partition of the share group.
+    /// For each partition of the share group, the start offset plus the number of accepted or archived
+    /// records above it.
     Finished(Vec<(TopicIdPartition, i64)>),
     Metadata(ClusterMetadata),
     /// The base offset of the committed batch.
@@ -313,7 +314,7 @@ pub(crate) enum Response {
 pub(crate) struct ClusterMetadata {
     /// The active controller.
     pub controller: BrokerId,
-    /// All partitions, ordered by topic.
+    /// All partitions except those of cloned topics, ordered by topic.
     pub partitions: Vec<PartitionMetadata>,
 }
 

@@ -1,6 +1,8 @@
-//! Connections between brokers. A connection delivers in order and without loss until it breaks. Then a
-//! suffix of its in-flight messages is lost, and the others may arrive after the next connection is
-//! established.
+//! Connections between brokers. A connection delivers in order. When it breaks, a suffix of its in-flight
+//! messages is lost, and the others may arrive after the next connection is established.
+//!
+//! A message sent in a blocked direction is dropped, and the connection later times out. If the block ends
+//! first, subsequent messages still arrive until the timeout.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -44,8 +44,8 @@ pub(crate) struct Oracle {
     pub tiering: Option<super::tiering::TieringProfile>,
     /// The manifests that the catalogs have committed.
     pub manifests: super::tiering::Manifests,
-    /// Set before the faults that may destroy committed records of internal topics. Only the bucket's
-    /// invariants are checked afterwards.
+    /// Set before the faults that may destroy committed records of internal topics. Afterwards, only the
+    /// bucket's invariants, the health check and the recovery from those faults are checked.
     pub checks_only_bucket: bool,
     /// The idempotent producers that have stopped and have no unacknowledged batches.
     pub idle_producers: BTreeSet<i64>,
@@ -92,7 +92,7 @@ impl Oracle {
         }
     }
 
-    /// Records a violation, unless one is already recorded or only the bucket is being checked.
+    /// Records a violation, unless one is already recorded or `checks_only_bucket` is set.
     pub(crate) fn fail(&mut self, partition: Option<TopicIdPartition>, text: impl Into<String>) {
         if !self.checks_only_bucket {
             self.violation.get_or_insert(Violation { partition, text: text.into() });
@@ -400,8 +400,8 @@ impl Oracle {
         }
     }
 
-    /// The highest offset for DeleteRecords. Each producer's last acknowledged batch must remain, so that its
-    /// next sequence number can be validated.
+    /// The highest offset for DeleteRecords. Each non-transactional producer's last acknowledged batch must
+    /// remain, so that its next sequence number can be validated.
     pub(crate) fn max_deletable_offset(&self, id: TopicIdPartition) -> Offset {
         let oldest = self.histories.get(&id).and_then(|history| history.last_acknowledged.values().min());
         oldest.copied().unwrap_or(Offset::ZERO)

@@ -15,7 +15,7 @@ pub(crate) struct SchemaHistory {
 }
 
 impl SchemaHistory {
-    /// Records the hard deletes in a request that was decided on `state`.
+    /// Records the hard deletes in a request whose records were derived from `state`.
     pub(crate) fn on_request(&mut self, state: &State, records: &[Record]) {
         for record in records {
             if let Record::Remove(subject, number) = record {

@@ -114,9 +114,9 @@ pub(crate) const REJOIN_AFTER_MS: i64 = 300;
 pub(crate) const ALTER_PARTITION_RETRY_MS: i64 = 150;
 /// The interval of log maintenance.
 pub(crate) const MAINTENANCE_INTERVAL_MS: i64 = 500;
-/// The size of `metadata.log` from which a node takes snapshots.
+/// The minimum size of `metadata.log` for a snapshot.
 pub(crate) const SNAPSHOT_BYTES: u64 = 6 << 10;
-/// The cluster must converge within this time after the faults have ended.
+/// The timeout of each wait for the cluster to recover or converge after faults.
 pub(crate) const CONVERGENCE_TIMEOUT_US: u64 = 60_000_000;
 /// `group.consumer.session.timeout.ms`, and the session timeout of the other group types.
 pub(crate) const GROUP_SESSION_TIMEOUT_MS: i32 = 1_500;

@@ -95,7 +95,8 @@ pub(super) fn serve(
     }));
 }
 
-/// The error code for offsets that are not admitted, in TxnOffsetCommit version 4 and later.
+/// The error code for offsets that fail transaction verification (KIP-890), in TxnOffsetCommit version 4 and
+/// later.
 fn admission_error(reason: AdmissionError) -> ErrorCode {
     match reason {
         AdmissionError::Retriable => ErrorCode::COORDINATOR_LOAD_IN_PROGRESS,
