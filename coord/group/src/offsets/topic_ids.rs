@@ -13,7 +13,7 @@ use uuid::Uuid;
 
 use super::BatchBudget;
 use super::delete::offset_tombstone;
-use super::expiry::MAX_SCANNED_PER_TICK;
+use super::expiry::{MAX_SCANNED_PER_TICK, resume_delay_ms};
 use super::store::OffsetAndMetadata;
 use crate::api::Output;
 use crate::coordinator::GroupCoordinator;
@@ -33,7 +33,7 @@ impl GroupCoordinator {
         !offset.has_mismatched_topic_id(current) && !self.topics().is_deleted(offset.topic_id)
     }
 
-    /// Schedules the scan to start or resume on the next tick.
+    /// Schedules the scan to run as soon as possible.
     pub(crate) fn schedule_topic_id_scan(&mut self) {
         if !self.offsets.is_empty() {
             self.timers.schedule(Timer::TopicIds, self.now.monotonic);
@@ -45,8 +45,8 @@ impl GroupCoordinator {
         let mut output = Output::default();
         let from = self.cleanup.topic_id_cursor.take().unwrap_or(Bound::Unbounded);
         self.cleanup.topic_id_cursor = self.scan_groups(from, &mut output.records);
-        if self.cleanup.topic_id_cursor.is_some() {
-            self.schedule_topic_id_scan();
+        if let Some(cursor) = &self.cleanup.topic_id_cursor {
+            self.timers.schedule(Timer::TopicIds, self.now.monotonic + resume_delay_ms(cursor));
         }
         output
     }

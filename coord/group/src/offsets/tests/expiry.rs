@@ -2,10 +2,12 @@
 
 use std::borrow::Cow;
 
+use coord_base::coordinator::Coordinator;
 use protocol::ErrorCode;
 
 use crate::api::GroupReply;
 use crate::harness::{Commit, GROUP, Harness, Join, subscription};
+use crate::offsets::expiry::MAX_SCANNED_PER_TICK;
 
 const RETENTION_MS: i64 = 7 * 24 * 3_600_000;
 const CHECK_INTERVAL_MS: i64 = 600_000;
@@ -95,6 +97,20 @@ fn all_offsets_expire_even_if_they_exceed_one_batch() {
     harness.advance(2 * CHECK_INTERVAL_MS);
     assert_eq!((harness.coordinator.offset_count(), harness.coordinator.group_count()), (0, 0));
     assert_eq!(harness.log.len(), 18_002);
+}
+
+#[test]
+fn a_scan_that_finds_nothing_still_yields_at_its_limit() {
+    let mut harness = Harness::new();
+    for partition in 0..MAX_SCANNED_PER_TICK as i32 {
+        harness.commit(&Commit { partition, ..Commit::default() });
+    }
+    harness.advance(CHECK_INTERVAL_MS);
+    for scan in ["expiry", "topic ids"] {
+        let resumes_ms = harness.coordinator.next_deadline_ms().map(|due| due.0 - harness.now_ms);
+        assert_eq!(resumes_ms, Some(1), "{scan}");
+        harness.advance(1);
+    }
 }
 
 #[test]
