@@ -93,7 +93,7 @@ fn a_duplicate_protocol_of_one_member_is_counted_once() {
     let mut harness = Harness::with_config(|config| config.group_initial_rebalance_delay_ms = 0);
     let first = Join {
         version: 3,
-        protocols: vec![("range", vec![1]), ("a", vec![]), ("a", vec![])],
+        protocols: vec![("a", vec![]), ("a", vec![]), ("range", vec![1])],
         ..Join::default()
     };
     harness.join(&first);
