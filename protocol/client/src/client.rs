@@ -19,7 +19,7 @@ pub struct Config {
     pub bootstrap: Vec<String>,
     /// SASL credentials, if the listener requires them.
     pub credentials: Option<Credentials>,
-    /// The timeout of one request. Also sent in requests that have a timeout field.
+    /// The timeout of one request. Also sent in most requests that have a timeout field.
     pub request_timeout: Duration,
     /// How long an operation is retried. Zero disables retries.
     pub retry_timeout: Duration,
@@ -111,7 +111,8 @@ impl<T: Transport> Client<T> {
         }
     }
 
-    /// Closes idle connections and discards the cached broker addresses and coordinators.
+    /// Closes idle connections and discards the cached broker addresses and coordinators. The addresses
+    /// remain as fallbacks for the bootstrap list.
     pub fn reset(&self) {
         self.pool.clear();
         let cache = &mut *self.cache();

@@ -50,7 +50,8 @@ pub struct Connection<S> {
     finalized_features: BTreeMap<String, i16>,
     correlation_id: i32,
     response: Bytes,
-    /// False during a request, so that it stays false if the request fails or is canceled.
+    /// False until a request's response has been read, so that it stays false after an I/O error or a
+    /// cancellation. Also false after a failed re-authentication.
     is_usable: bool,
     has_credentials: bool,
     /// None unless the SASL session expires.

@@ -28,7 +28,7 @@ pub enum ClientError {
         api: &'static str,
         reason: String,
     },
-    /// A response is malformed.
+    /// A response is malformed or unexpected, or has an invalid SCRAM server signature.
     #[error("Kafka protocol error with {address}: {reason}")]
     Protocol { address: String, reason: String },
     /// The client and the broker have no version of a request in common.
@@ -91,7 +91,8 @@ pub enum ClientError {
         /// Their distinct client ids and hosts.
         clients: Vec<String>,
     },
-    /// The broker responded with an error code.
+    /// The broker responded with an error code. The client also uses this for some errors that it detects
+    /// itself, such as a missing result.
     #[error(
         "{action}: {}{}",
         code_text(*.code, .message.as_deref()),
@@ -102,13 +103,13 @@ pub enum ClientError {
         action: String,
         /// Kafka's error code.
         code: ErrorCode,
-        /// The broker's error message, unchanged.
+        /// The error message. One from a broker is unchanged.
         message: Option<String>,
     },
 }
 
 impl ClientError {
-    /// The error code, if a broker returned one.
+    /// The Kafka error code of a `Rejected` error.
     pub fn code(&self) -> Option<ErrorCode> {
         match self {
             ClientError::Rejected { code, .. } => Some(*code),
@@ -128,8 +129,8 @@ impl ClientError {
         }
     }
 
-    /// Whether a partition has no leader, or its leader lacks its metadata. Both are normal just after a
-    /// topic was created.
+    /// Whether a partition has no leader, or its presumed leader is unknown or does not lead it. These errors
+    /// are normal just after a topic was created.
     pub fn is_leaderless(&self) -> bool {
         matches!(self, ClientError::NoLeader { .. } | ClientError::UnknownBroker { .. })
             || matches!(

@@ -61,7 +61,7 @@ pub struct ReclaimPlan {
     pub is_takeover: bool,
     /// Whether this cluster's own restore points have already been deleted.
     pub has_lost_points: bool,
-    /// The newest restore point of the other cluster.
+    /// The newest restore point of the cluster that took over or, without a takeover, of the backup.
     pub other: Option<PointOrigin>,
     /// The tiered topics in that point that are unknown to this cluster.
     pub unknown_topics: Vec<String>,

@@ -48,9 +48,10 @@ impl fmt::Display for DamagedRange {
 pub struct DamagedReplica {
     pub partition: TopicPartition,
     pub broker: i32,
-    /// Whether the replica is the leader, which implies that no intact replica can lead.
+    /// Whether the replica is the leader.
     pub is_leader: bool,
-    /// Empty while a repaired compacted log is being aligned with the leader's.
+    /// May be empty if the log is offline, or while a repaired compacted log is being aligned with the
+    /// leader's.
     pub ranges: Vec<DamagedRange>,
     /// Why the log is offline, if it is.
     pub offline_reason: Option<String>,

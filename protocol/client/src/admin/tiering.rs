@@ -44,7 +44,7 @@ pub(super) use origin;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RestorePoint {
     pub origin: PointOrigin,
-    /// Whether the responding cluster wrote this point.
+    /// Whether the responding cluster wrote this point under its current owner id.
     pub is_own: bool,
     /// Whether all logs were saved.
     pub is_complete: bool,
@@ -54,7 +54,7 @@ pub struct RestorePoint {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RestorePlan {
     pub origin: PointOrigin,
-    /// The number of topics in the point.
+    /// The number of topics in the point, excluding internal ones.
     pub topics: usize,
     /// Topics whose records were not uploaded.
     pub uncovered_topics: Vec<String>,
@@ -86,7 +86,7 @@ pub struct TieredLog {
 }
 
 impl<T: Transport> Client<T> {
-    /// The points in the cluster's bucket, by backup and oldest first.
+    /// The points in the cluster's bucket, by backup and owner, oldest first.
     pub async fn restore_points(&self) -> Result<Vec<RestorePoint>, ClientError> {
         let mut connection = self.controller().await?;
         let response = connection.call(&ListRestorePointsRequest::default()).await?;

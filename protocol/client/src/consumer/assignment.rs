@@ -24,7 +24,8 @@ pub struct Consumer {
     /// Assigned partitions whose offsets have not been looked up yet, with their start positions.
     pub(super) unresolved: BTreeMap<TopicPartition, LogPosition>,
     pub(super) records_left: Option<u64>,
-    /// The sum of the offset ranges of all partitions resolved so far.
+    /// The sum of the offset ranges of all partitions resolved so far, minus what was still unread when a
+    /// topic was recreated.
     pub(super) total_offsets: i64,
     pub(super) recovery: Recovery,
 }

@@ -21,9 +21,9 @@ impl Consumer {
     /// Available partitions are read in the meantime.
     ///
     /// # Errors
-    /// A retriable error once polls have failed for the client's retry timeout. [`ClientError::NoLeader`]
-    /// once partitions have been offline that long and all others are at their end, unless `follow` is set.
-    /// Any other error immediately.
+    /// A retriable error, or any error of a metadata refresh, once polls have failed for the client's retry
+    /// timeout. [`ClientError::NoLeader`] once partitions have been offline that long and all others are at
+    /// their end, unless `follow` is set. Any other error immediately.
     pub async fn poll<E>(
         &mut self,
         client: &Client<impl Transport>,

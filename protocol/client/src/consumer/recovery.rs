@@ -18,7 +18,7 @@ const OFFLINE_REPORT_DELAY: Duration = Duration::from_secs(3);
 pub(super) struct Recovery {
     /// The start of the current run of polls that found an offline partition.
     offline_since: Option<Duration>,
-    /// The start of the current run of polls that had a retriable error.
+    /// The start of the current run of polls that had a retriable error or followed a failed refresh.
     failing_since: Option<Duration>,
     is_outage_reported: bool,
     refreshed_at: Option<Duration>,
@@ -33,7 +33,8 @@ impl Recovery {
 }
 
 impl Consumer {
-    /// `failure` is the poll's last retriable error. `is_idle` means that it had nothing to fetch.
+    /// `failure` is the poll's last retriable error, or else the error of the previous metadata refresh.
+    /// `is_idle` means that the poll had nothing to fetch.
     pub(super) async fn recover<E>(
         &mut self,
         client: &Client<impl Transport>,

@@ -37,7 +37,7 @@ pub struct Member {
     /// Whether `owned` has changed since the last heartbeat.
     owned_changed: bool,
     topic_ids: BTreeMap<String, Uuid>,
-    /// The coordinator sends an assignment only once, so it is kept until its topic ids are resolved.
+    /// The coordinator sends an assignment only once, so it is kept until the topic id lookup succeeds.
     unresolved_assignment: Option<Vec<(Uuid, Vec<i32>)>>,
     /// On the transport's clock.
     next_heartbeat: Duration,
@@ -156,7 +156,7 @@ impl Member {
         topics.collect()
     }
 
-    /// Omits topics that no longer exist.
+    /// Omits topic ids that are still unknown after a metadata refresh, such as those of deleted topics.
     async fn resolve_topic_ids(
         &mut self,
         client: &Client<impl Transport>,
