@@ -1,4 +1,4 @@
-//! The Kafka client of `brokerctl`, the console and `bench`.
+//! The Kafka client of `brokerctl`, `bench`, the console and the HTTP proxy.
 //!
 //! The client is asynchronous and has no executor. A [`Transport`] supplies its sockets and clock; only SASL
 //! session renewal reads the system's clock. The methods of [`Client`] take `&self` and may run concurrently.

@@ -40,7 +40,7 @@ impl<T: Transport> Client<T> {
         Ok(brokers)
     }
 
-    /// The broker addresses from the latest metadata response, by id.
+    /// The cached broker addresses, by id, from metadata and coordinator lookups since the last reset.
     pub fn cached_brokers(&self) -> BTreeMap<i32, String> {
         self.cache().brokers.clone()
     }

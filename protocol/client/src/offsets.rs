@@ -63,8 +63,8 @@ impl<T: Transport> Client<T> {
         fan_out(requests).await.map(BTreeMap::from_iter)
     }
 
-    /// Like [`Client::list_offsets`], but follows leader changes and fails on any other error. Offline
-    /// partitions are omitted.
+    /// Like [`Client::list_offsets`], but retries while a leader has moved, is not ready or has not learned
+    /// of a new partition, and fails on any other error. Offline partitions are omitted.
     pub async fn offsets<'a>(
         &self,
         topics: impl IntoIterator<Item = &'a Topic>,

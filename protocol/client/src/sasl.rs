@@ -26,7 +26,8 @@ pub type BearerSource = Arc<dyn Fn() -> Vec<u8> + Send + Sync>;
 /// SASL credentials.
 #[derive(Clone, Default)]
 pub struct Credentials {
-    /// `PLAIN`, `SCRAM-SHA-256`, `SCRAM-SHA-512`, `OAUTHBEARER` or `GSSAPI`.
+    /// `PLAIN`, `SCRAM-SHA-256`, `SCRAM-SHA-512`, `OAUTHBEARER` or `GSSAPI`. `DIGEST-MD5` is only for
+    /// ZooKeeper connections; this client rejects it.
     pub mechanism: &'static str,
     /// The user name, or the id of a delegation token.
     pub user: String,

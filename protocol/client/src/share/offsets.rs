@@ -24,9 +24,10 @@ use crate::{
 /// A share group's progress in one partition.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct ShareOffset {
-    /// All records below this offset are finished. Kafka reports none until the first acknowledgement.
+    /// All records below this offset are acknowledged or archived. Kafka reports no start offset until the
+    /// first acknowledgement.
     pub start_offset: Option<i64>,
-    /// The unfinished records up to the end of the log, if known.
+    /// The number of records up to the end of the log that are neither acknowledged nor archived, if known.
     pub lag: Option<i64>,
 }
 

@@ -147,7 +147,7 @@ fn a_consumer_retries_a_broken_connection_and_eventually_gives_up() {
 }
 
 #[test]
-fn an_offline_partition_is_reported_once_and_fails_a_consumer_unless_it_follows() {
+fn an_offline_partition_is_reported_once_and_fails_a_consumer_unless_follow_is_set() {
     for follow in [false, true] {
         let cluster = cluster(&[-1, 2]);
         let (events, error) =

@@ -33,7 +33,7 @@ fn starting_a_reassignment_survives_a_broker_failure_and_a_controller_change() {
 }
 
 #[test]
-fn a_finished_reassignment_is_off_target_only_after_the_metadata_had_time_to_catch_up() {
+fn replicas_that_differ_from_the_target_are_reported_only_after_waiting_for_metadata() {
     // The mock reports broker 3 as the replica of every partition.
     for (topic, target, replica, waited) in
         [("t", 3, 3, Duration::ZERO), ("t", 2, 3, TIMEOUT), ("deleted", 2, 2, Duration::ZERO)]

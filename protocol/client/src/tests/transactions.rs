@@ -152,7 +152,7 @@ fn without_every_coordinator_a_transaction_is_aborted_only_by_force() {
 }
 
 #[test]
-fn the_next_transaction_of_the_producer_is_never_aborted() {
+fn no_marker_is_written_if_the_producer_began_its_next_transaction_after_the_plan() {
     for force in [false, true] {
         let cluster = cluster(&[]);
         cluster.on(ApiKey::DescribeProducers, |cluster, call| {

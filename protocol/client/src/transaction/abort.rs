@@ -59,8 +59,8 @@ fn start_offsets_text(offsets: &[i64]) -> String {
     }
 }
 
-/// An open transaction that has been checked against the coordinators. Only [`Client::plan_abort`] creates
-/// one.
+/// An open transaction that has been checked against the coordinators, unless the abort is forced and they
+/// were unavailable. Only [`Client::plan_abort`] creates one.
 #[derive(Debug, Clone)]
 pub struct AbortPlan {
     leader: i32,
