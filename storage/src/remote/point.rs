@@ -35,19 +35,19 @@ wire_struct!(RestorePointId: owner, sequence, number, oldest_kept, time_ms, is_c
 impl RestorePointId {
     /// The number of takeovers (restores and reclaims) that led to `owner`, capped at the number of available
     /// offset and id ranges.
-    pub fn restore_count(owner: u64) -> i32 {
+    pub fn takeover_count(owner: u64) -> i32 {
         (owner >> 32).min(1 << 10) as i32
     }
 
     /// The number of takeovers between this point and `owner`, including the one that created `owner`. Each
     /// restore uses its own range of ids and epochs.
-    pub fn restores_until(&self, owner: u64) -> i32 {
+    pub fn takeovers_until(&self, owner: u64) -> i32 {
         (owner >> 32).saturating_sub(self.owner >> 32).min(1 << 10) as i32
     }
 
     /// An offset that no log of this owner or of an earlier one has reached.
     pub fn unused_offset(&self) -> crate::Offset {
-        crate::Offset((i64::from(Self::restore_count(self.owner)) + 1) << 44)
+        crate::Offset((i64::from(Self::takeover_count(self.owner)) + 1) << 44)
     }
 
     /// The last component of the object name.

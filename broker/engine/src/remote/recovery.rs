@@ -283,7 +283,7 @@ impl<'a, H: RemoteHost> ManifestRebuilder<'a, H> {
         let generations = BTreeSet::from_iter(found.iter().map(|chunk| chunk.extent.object.generation));
         let image = self.host.image();
         let is_sole_writer =
-            image.backup().is_none_or(|backup| RestorePointId::restore_count(backup.owner) == 0)
+            image.backup().is_none_or(|backup| RestorePointId::takeover_count(backup.owner) == 0)
                 && image
                     .topics()
                     .filter(|topic| clone_family_id(topic.id) == clone_family_id(id.topic_id))

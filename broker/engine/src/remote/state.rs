@@ -356,7 +356,7 @@ pub(super) fn new_nonce(host: &impl super::RemoteHost) -> u64 {
 /// changed owner.
 pub(super) fn is_own_object(host: &impl super::RemoteHost, object: &ObjectId) -> bool {
     host.image().backup().is_none_or(|backup| {
-        RestorePointId::restore_count(backup.owner) == 0
+        RestorePointId::takeover_count(backup.owner) == 0
             || object.nonce >> (u64::BITS - OWNER_BITS) == backup.owner % (1 << OWNER_BITS)
     })
 }

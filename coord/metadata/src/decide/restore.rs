@@ -69,7 +69,7 @@ pub fn begin_restore(
 ) -> Result<Decision<()>, CoordError> {
     check_restorable(image)?;
     let session_secret = (0..4).flat_map(|_| (context.random)().to_be_bytes()).collect();
-    let next_producer_id = next_producer_id.saturating_add(ID_JUMP * i64::from(point.restores_until(owner)));
+    let next_producer_id = next_producer_id.saturating_add(ID_JUMP * i64::from(point.takeovers_until(owner)));
     let mut records = vec![
         MetadataRecord::Backup(Backup {
             id,
@@ -107,7 +107,7 @@ pub fn restore_metadata(
     let Some(Backup { owner, restoring: Some(restoring), .. }) = image.backup() else {
         return Ok(Decision::unchanged(()));
     };
-    let epoch_jump = EPOCH_JUMP * restoring.point.restores_until(*owner);
+    let epoch_jump = EPOCH_JUMP * restoring.point.takeovers_until(*owner);
     for record in saved {
         match record {
             MetadataRecord::Topic { topic_id, name, configs, partitions } if image.topic(&name).is_none() => {

@@ -15,7 +15,7 @@ use crate::source::{NESTING_MAX, NameBudget, Source};
 
 /// The file name that Confluent's clients expect in a descriptor.
 const ROOT: &str = "default";
-/// The same limit as in protoc. Clients cannot load deeper descriptors.
+/// Close to the limit of protoc. Clients cannot load deeper descriptors.
 const MESSAGE_NESTING_MAX: usize = 32;
 /// The encoded tag of an option with [`META_NUMBER`] in a descriptor.
 const META_TAG: [u8; 2] = [0x82, 0x44];

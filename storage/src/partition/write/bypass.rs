@@ -95,7 +95,7 @@ impl<D: Disk> LogInner<D> {
         let entry = EntryHeader { kind: EntryKind::BatchInSegment, ..*header };
         let commit = shared.journal.add_entry(&entry, Durability::Sync, &[&summary], |_| {})?.commit;
         shared.journal.hold(commit);
-        let number = shared.cache.borrow().large_batch_count(commit.0);
+        let number = shared.cache.borrow().bypassed_batch_count(commit.0);
         let location = Location { start: bypass_location(number), len: batch.len() as u32 };
         Ok(Some(StagedLargeBatch { added: AddedEntry { commit, location }, bypass, end, buffer }))
     }
@@ -159,7 +159,7 @@ impl<D: Disk> LogInner<D> {
         staged: StagedLargeBatch,
     ) {
         state.on_large_batch_appended(tail, staged.bypass, staged.end);
-        self.shared.cache.borrow_mut().put_large_batch(tail.commit, staged.buffer);
+        self.shared.cache.borrow_mut().put_bypassed_batch(tail.commit, staged.buffer);
         add(&self.shared.counters.direct_bytes, tail.size.into());
         self.queue_large_writes(state);
     }

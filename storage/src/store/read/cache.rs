@@ -145,12 +145,12 @@ impl CommitCache {
     }
 
     /// The number of bypassed batches that commit `seq` references.
-    pub fn large_batch_count(&self, seq: u64) -> usize {
+    pub fn bypassed_batch_count(&self, seq: u64) -> usize {
         self.find(seq).map_or(0, |i| self.commits[i].large_batches.len())
     }
 
     /// Caches a bypassed batch that commit `seq` references. `touch` must have been called for its log.
-    pub fn put_large_batch(&mut self, seq: u64, batch: BypassedBatch) {
+    pub fn put_bypassed_batch(&mut self, seq: u64, batch: BypassedBatch) {
         let i = self.find(seq).expect("a log was touched by the commit");
         let bytes = batch.charged_bytes();
         self.commits[i].charged_bytes += bytes;

@@ -240,7 +240,7 @@ impl<H: RemoteHost> RestoreTarget<'_, H> {
         if **self.log.topic() == *ZNODES_TOPIC {
             self.append_new(
                 session_secret_batch(restoring).ok_or(TieringError::Outdated)?,
-                Offset(self.saved.end.0 + ZXID_JUMP * i64::from(point.id.restores_until(owner))),
+                Offset(self.saved.end.0 + ZXID_JUMP * i64::from(point.id.takeovers_until(owner))),
             )
             .await?;
         }
@@ -286,7 +286,7 @@ impl<H: RemoteHost> RestoreTarget<'_, H> {
 /// The record that makes schema ids jump ahead, in the format of `schemas::registry::Record`.
 fn schema_id_jump_batch(point: &RestorePoint, owner: u64) -> Option<Bytes> {
     let key = br#"{"keytype":"RESTORED","subject":null,"magic":0}"#;
-    let value = format!(r#"{{"restores":{}}}"#, RestorePointId::restore_count(owner).max(1));
+    let value = format!(r#"{{"restores":{}}}"#, RestorePointId::takeover_count(owner).max(1));
     single_record_batch(point.id.time_ms, key, Some(value.as_bytes()))
 }
 
