@@ -245,7 +245,8 @@ fn measure(args: &ProduceArgs) -> Result<Report, BenchError> {
     let last_completion_ns =
         producers.iter().map(|summary| summary.last_completion_ns).max().unwrap_or_default();
     let warmup_ns = args.warmup_seconds() * INTERVAL_NS;
-    let overlap_ns = producers.iter().map(|summary| summary.warmup_overlap_ns).max().unwrap_or_default();
+    let overlap_ns = producers.iter().map(|summary| summary.warmup_overlap_ns).sum::<u64>()
+        / producers.len().max(1) as u64;
     let measured_ns = overlap_ns + last_completion_ns.max(end_ns).saturating_sub(warmup_ns).max(1);
     let collector = &collectors[PRODUCER_ROLE];
     let mut report =

@@ -150,7 +150,7 @@ pub(crate) struct ProducerSummary {
     pub unfinished: u64,
     /// Records that failed permanently.
     pub failed_records: u64,
-    /// When the last batch completed, since the start of the run.
+    /// When the last batch or transaction completed, since the start of the run.
     pub last_completion_ns: u64,
     /// See [`Worker::warmup_overlap_ns`].
     pub warmup_overlap_ns: u64,

@@ -239,15 +239,15 @@ fn a_slow_link_shows_in_every_metric() {
 
 #[test]
 fn a_request_that_spans_the_end_of_the_warm_up_counts_with_all_its_time() {
-    let broker = FakeBroker::start();
-    // The warm-up ends before the first request can have crossed the link.
-    broker.throttle(SLOW_LINK_BYTES_PER_SECOND);
-    let report = produce(
-        &broker,
-        "--rate 1 --size 45000 --batch-bytes 64KiB --partitions 1 --linger-ms 0 --warmup 1s --drain 60s",
-    );
-    assert_eq!(report.records, 2);
-    assert!(report.wire_bytes_per_second <= f64::from(SLOW_LINK_BYTES_PER_SECOND), "{report:?}");
+    let workload = "--rate 1 --size 45000 --batch-bytes 64KiB --partitions 1 --warmup 1s --drain 60s";
+    for options in ["--linger-ms 0", "--transactional --transaction-records 1"] {
+        let broker = FakeBroker::start();
+        // The warm-up ends before the first request can have crossed the link.
+        broker.throttle(SLOW_LINK_BYTES_PER_SECOND);
+        let report = produce(&broker, &format!("{workload} {options}"));
+        assert_eq!(report.records, 2);
+        assert!(report.wire_bytes_per_second <= f64::from(SLOW_LINK_BYTES_PER_SECOND), "{report:?}");
+    }
 }
 
 #[test]

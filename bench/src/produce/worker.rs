@@ -113,7 +113,7 @@ pub(crate) struct Worker {
     round: Cell<u64>,
     completed: Cell<u64>,
     timeline: Timeline,
-    pub(super) last_completion_ns: Cell<u64>,
+    last_completion_ns: Cell<u64>,
     warmup_overlap_ns: Cell<u64>,
     failed_records: Cell<u64>,
     fatal: RefCell<Option<BenchError>>,
@@ -431,10 +431,6 @@ impl Worker {
     fn complete(&self, entry: &InFlightBatch) {
         let now = self.clock.now_ns();
         let mut current = self.interval_at(now);
-        let (previous_ns, warmup_ns) = (self.last_completion_ns.replace(now), self.config.warmup_ns);
-        if previous_ns < warmup_ns && now >= warmup_ns {
-            self.warmup_overlap_ns.set(warmup_ns.saturating_sub(previous_ns.max(entry.sent_ns)));
-        }
         let mut partitions = self.partitions.borrow_mut();
         let accumulator = &mut partitions[entry.state_index].accumulator;
         accumulator.complete(&entry.batch);
@@ -442,6 +438,7 @@ impl Worker {
         if let Some(transactions) = &self.transactions {
             return transactions.on_acknowledged(batch.count, entry.payload_bytes, entry.wire_bytes);
         }
+        self.record_completion(entry.sent_ns, now);
         match batch.closed_loop_ns {
             Some(sent_ns) => {
                 current.latency.saturating_record_n(now.saturating_sub(sent_ns), u64::from(batch.count))
@@ -459,6 +456,14 @@ impl Worker {
         current.batches += 1;
         current.payload_bytes += entry.payload_bytes;
         current.wire_bytes += entry.wire_bytes as u64;
+    }
+
+    /// Notes that a batch or a transaction, which began at `start_ns`, has completed at `now_ns`.
+    pub(super) fn record_completion(&self, start_ns: u64, now_ns: u64) {
+        let (previous_ns, warmup_ns) = (self.last_completion_ns.replace(now_ns), self.config.warmup_ns);
+        if previous_ns < warmup_ns && now_ns >= warmup_ns {
+            self.warmup_overlap_ns.set(warmup_ns.saturating_sub(previous_ns.max(start_ns)));
+        }
     }
 
     /// Records the latency of a record or transaction that was due at `intended_ns` and completed at
@@ -569,13 +574,13 @@ impl Worker {
         self.failed_records.get()
     }
 
-    /// When the last batch completed, since the start of the run.
+    /// When the last batch or transaction completed, since the start of the run.
     pub(crate) fn last_completion_ns(&self) -> u64 {
         self.last_completion_ns.get()
     }
 
-    /// How much of the warm-up the broker spent on the first request that completed after it. That request
-    /// counts in full, so throughput is too high on a slow link unless this time counts too.
+    /// How much of the warm-up the broker spent on the first request or transaction that completed after it.
+    /// Its records count in full, so throughput is too high on a slow link unless this time counts too.
     pub(crate) fn warmup_overlap_ns(&self) -> u64 {
         self.warmup_overlap_ns.get()
     }

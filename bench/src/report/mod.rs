@@ -210,8 +210,8 @@ pub(crate) struct Report {
 }
 
 impl Report {
-    /// Builds a report from the totals that `collector` gathered in `seconds` after the warm-up. The caller
-    /// adds remarks and limits.
+    /// Builds a report from the totals that `collector` gathered in the measured `seconds`. The caller adds
+    /// remarks and limits.
     pub(crate) fn new(
         command: &'static str,
         started_unix_ms: u64,

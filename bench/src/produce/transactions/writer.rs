@@ -120,7 +120,7 @@ impl Worker {
     ) {
         let now = self.clock.now_ns();
         let mut current = self.interval_at(now);
-        self.last_completion_ns.set(now);
+        self.record_completion(timings.start_ns, now);
         for (index, records) in grants {
             self.partitions.borrow_mut()[*index].numbering.complete(*records);
         }
