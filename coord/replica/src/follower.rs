@@ -62,7 +62,7 @@ pub enum AppendOutcome {
         /// Set if the local log cannot be continued with the leader's.
         restart_at: Option<Offset>,
         /// The offset to truncate to before the batches are appended. The truncated records were never
-        /// committed.
+        /// committed, or lie in a gap that compaction left in the leader's log.
         truncate_to: Option<Offset>,
         /// The number of leading batches that the log already has.
         skip: usize,

@@ -74,10 +74,10 @@ impl ParsedSchema {
             Kind::Avro(schema) => {
                 // The default `1.0` of a long is invalid, and must not stand in for `1`.
                 let validity = avro::check_defaults(schema).is_ok().to_string();
-                [avro::print(schema, Form::Identity, true)?, validity, String::new()]
+                [avro::print(schema, Form::Canonical, true)?, validity, String::new()]
             }
             Kind::Protobuf(schema) => [
-                protobuf::print(schema, Form::Identity),
+                protobuf::print(schema, Form::Canonical),
                 schema.positions(&|entry| !normalize && schema.is_declared_explicitly(entry))
                     + &schema.enum_defaults(),
                 schema.positions(&|_| true),

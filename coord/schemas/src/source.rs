@@ -74,8 +74,8 @@ pub(crate) enum Form {
     Written,
     /// For `normalize=true`.
     Normalized,
-    /// The canonical form, which is the same for all equivalent texts. It is only compared, never stored.
-    Identity,
+    /// The same for all equivalent texts. It is only compared, never stored.
+    Canonical,
 }
 
 /// Bounds the memory of qualified names and JSON pointers. Each repeats its prefix, so their total can be

@@ -135,9 +135,7 @@ impl AppendError {
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum ReadError {
     /// Below the log start offset, or above the log end offset (the high watermark for DeleteRecords).
-    #[error(
-        "offset {offset} is out of range: the log start offset is {log_start_offset} and the log end offset is {log_end_offset}"
-    )]
+    #[error("offset {offset} is out of range: the valid offsets are {log_start_offset} to {log_end_offset}")]
     OffsetOutOfRange { offset: Offset, log_start_offset: Offset, log_end_offset: Offset },
     /// The partition is deleted or being deleted. A log that is sealed for a move also rejects truncation and
     /// DeleteRecords with this error.

@@ -1,5 +1,5 @@
 //! Schedules the background work for a shard's tiered logs. The scheduler stays idle on a shard that has
-//! neither a bucket nor tiered logs.
+//! no bucket and has never had tiered logs.
 
 use std::rc::{Rc, Weak};
 

@@ -2,7 +2,7 @@
 //!
 //! A user has a credential for each SCRAM mechanism, and each can be changed or deleted independently. A
 //! password is valid if SCRAM would accept it, so the possibly outdated credential of a disabled mechanism
-//! grants nothing.
+//! grants nothing. If no SCRAM mechanism is enabled, the password must match all of the user's credentials.
 
 use coord::security::ScramCredential;
 use coord::security::decoy::Decoy;

@@ -18,8 +18,8 @@ use crate::timers::Timer;
 
 const LOGGER: &str = "coord::group::offsets::expiry";
 
-/// The number of offsets after which a scan finishes its current group and reschedules its timer without a
-/// delay. The expiry scan also counts each group as one offset.
+/// The number of offsets after which a scan finishes its current group and yields until the next tick. The
+/// expiry scan also counts each group as one offset.
 pub(super) const MAX_SCANNED_PER_TICK: usize = 20_000;
 
 /// The progress of cleanup work that spans several ticks.

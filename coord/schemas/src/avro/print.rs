@@ -20,7 +20,7 @@ struct Printer<'a> {
 pub(crate) fn print(schema: &Avro, form: Form, resolve: bool) -> Result<String, SchemaError> {
     let mut json =
         Printer { schema, form, resolve, printed: BTreeSet::new() }.print_type(schema.root, "", 0)?;
-    if form == Form::Identity {
+    if form == Form::Canonical {
         numbers::canonicalize(&mut json);
     }
     Ok(json.to_string())
@@ -107,11 +107,11 @@ impl<'a> Printer<'a> {
         Ok(Json::Object(members))
     }
 
-    /// Prints a field's default. The identity form rounds a float or a double as clients do, even if it is
+    /// Prints a field's default. The canonical form rounds a float or a double as clients do, even if it is
     /// written as a string.
     fn default(&self, field: &Field, default: &Json) -> Json {
         let rounded = match (&self.schema.types[field.type_id].kind, default) {
-            _ if self.form != Form::Identity => None,
+            _ if self.form != Form::Canonical => None,
             (Kind::Float, Json::Number(text) | Json::String(text)) => {
                 text.parse::<f32>().ok().map(|it| format!("{it:e}"))
             }
@@ -131,7 +131,7 @@ impl<'a> Printer<'a> {
         let mut members = self.value(&Json::Object(annotations.custom.clone())).members().to_vec();
         // With a scale of `2.0`, clients ignore the logical type or fail. As a string, it is not equated with
         // `2`.
-        for (key, value) in members.iter_mut().filter(|_| self.form == Form::Identity) {
+        for (key, value) in members.iter_mut().filter(|_| self.form == Form::Canonical) {
             if let ("precision" | "scale", Json::Number(digits)) = (key.as_str(), &*value)
                 && digits.parse::<i64>().is_err()
             {
@@ -150,7 +150,7 @@ impl<'a> Printer<'a> {
         if self.form != Form::Written {
             aliases.sort();
         }
-        if self.form == Form::Identity {
+        if self.form == Form::Canonical {
             aliases.dedup();
         }
         (!aliases.is_empty())

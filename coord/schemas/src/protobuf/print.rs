@@ -39,7 +39,7 @@ pub(crate) fn print(schema: &Protobuf, form: Form) -> String {
         printer.line(&format!("package {};", file.package_name()));
     }
     let imports =
-        proto.dependency.iter().zip(0..).filter(|(name, _)| form != Form::Identity || *name != META);
+        proto.dependency.iter().zip(0..).filter(|(name, _)| form != Form::Canonical || *name != META);
     let imports = imports.map(|(name, index)| {
         let public = if proto.public_dependency.contains(&index) { "public " } else { "" };
         format!("import {public}{};", literal(name))
@@ -65,10 +65,10 @@ impl Printer<'_> {
         self.schema.edition(&self.schema.declared).is_some()
     }
 
-    /// Collects declarations whose order is insignificant, and sorts them for the identity form.
+    /// Collects declarations whose order is insignificant, and sorts them for the canonical form.
     fn ordered<T>(&self, declarations: impl Iterator<Item = T>, name: fn(&T) -> &str) -> Vec<T> {
         let mut declarations: Vec<T> = declarations.collect();
-        if self.form == Form::Identity {
+        if self.form == Form::Canonical {
             declarations.sort_by(|a, b| name(a).cmp(name(b)));
         }
         declarations
@@ -79,7 +79,7 @@ impl Printer<'_> {
     fn open_type(&mut self, keyword: &str, full_name: &str, name: &str) {
         let visibility =
             self.schema.visibilities.get(local_name(full_name, self.schema.declared.package_name()));
-        match visibility.filter(|_| self.form != Form::Identity) {
+        match visibility.filter(|_| self.form != Form::Canonical) {
             Some(visibility) => self.open(&format!("{visibility} {keyword} {name}")),
             None => self.open(&format!("{keyword} {name}")),
         }
@@ -114,7 +114,7 @@ impl Printer<'_> {
         if self.form != Form::Written {
             lines.sort();
         }
-        if self.form == Form::Identity {
+        if self.form == Form::Canonical {
             lines.dedup();
         }
         self.blank();
@@ -124,7 +124,8 @@ impl Printer<'_> {
 
     fn options(&mut self, options: &DynamicMessage) {
         for option in assignments(options, true) {
-            if self.form != Form::Identity || !SOURCE_ONLY_OPTIONS.iter().any(|name| option.starts_with(name))
+            if self.form != Form::Canonical
+                || !SOURCE_ONLY_OPTIONS.iter().any(|name| option.starts_with(name))
             {
                 self.line(&format!("option {option};"));
             }
@@ -161,7 +162,7 @@ impl Printer<'_> {
         // Maps and groups declare nested messages, which take positions among the others.
         let mut nested: VecDeque<MessageDescriptor> = message.child_messages().collect();
         // Confluent's text has all fields before the nested messages, so the positions of maps get lost.
-        nested.retain(|child| self.form != Form::Identity || !child.is_map_entry());
+        nested.retain(|child| self.form != Form::Canonical || !child.is_map_entry());
         let maps: Vec<_> =
             nested.iter().filter(|child| self.is_implied_by_map(child)).cloned().map(Kind::Message).collect();
         let declares = |field: &&FieldDescriptor| maps.contains(&field.kind()) || field.is_group();
@@ -289,12 +290,12 @@ impl Printer<'_> {
         });
         let lines = ranges.chain(enumeration.reserved_names().map(|name| self.reserved_name(name))).collect();
         self.section(lines);
-        // The first value is the default, so only the identity form sorts the values, as Confluent's
+        // The first value is the default, so only the canonical form sorts the values, as Confluent's
         // normalization does.
         let declared = enumeration.enum_descriptor_proto().value.iter();
         let values = declared.filter_map(|value| enumeration.get_value_by_name(value.name()));
         let mut values: Vec<EnumValueDescriptor> = values.collect();
-        if self.form == Form::Identity {
+        if self.form == Form::Canonical {
             // The sort is stable, because the first alias of a number is its name in JSON.
             values.sort_by_key(EnumValueDescriptor::number);
         }
