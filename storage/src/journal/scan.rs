@@ -106,7 +106,7 @@ pub(super) struct ScannedFile {
     pub bytes: u64,
     /// The end of its last commit.
     pub end: u64,
-    /// The last valid commit, or `CommitSeq::NONE`.
+    /// The last commit that is valid or partly replayed, or `CommitSeq::NONE`.
     pub last: CommitSeq,
     pub is_damaged: bool,
 }
@@ -441,7 +441,9 @@ impl<D: Disk> Scan<D> {
             self.last = info.header.seq;
             self.pending.push_back(info);
         }
-        for (file, seq) in commits_by_file.into_iter().filter(|(_, seq)| *seq <= self.last) {
+        // A corrupt commit keeps its file in the ring too, because its intact entries are replayed.
+        let replayed = self.pending.iter().map(|info| (info.file, info.header.seq));
+        for (file, seq) in commits_by_file.into_iter().filter(|(_, seq)| *seq <= self.last).chain(replayed) {
             let last = &mut self.files[file].last;
             *last = (*last).max(seq);
         }

@@ -174,6 +174,21 @@ fn a_damaged_file_is_quarantined_on_release_and_the_journal_continues() {
 }
 
 #[test]
+fn a_file_with_only_damaged_commits_is_read_again_after_an_interrupted_recovery() {
+    let (disk, _) = journal_with_commits(10);
+    for (path, position) in (1..=7).map(commit_position) {
+        // The first entry stays intact.
+        disk.corrupt(&path, position + 96 + 56 + 3000 + 56 + 100, 0x40);
+    }
+    let (entries, damage, _) = scan(&disk);
+    assert_eq!(entries[0].commit, CommitSeq(1));
+    drop(LocalPool::new().run_until(Journal::open(disk.clone(), dir(), config())).expect("opens"));
+    let (entries_after, damage_after, _) = scan(&disk);
+    assert_eq!(damage_after, damage);
+    assert_eq!(entries_after, entries);
+}
+
+#[test]
 fn a_commit_of_another_journal_is_rejected() {
     let (disk, _) = journal_with_commits(3);
     let model: SharedModel = Rc::new(RefCell::new(Default::default()));
