@@ -383,6 +383,22 @@ fn closed_segments_index_aborted_transactions_and_damaged_indexes_are_rebuilt() 
 }
 
 #[test]
+fn a_log_with_a_missing_index_is_stashed_and_restored_with_its_aborted_transactions() {
+    let (disk, spec) = (SimDisk::new(1), replicated(small_segments()));
+    let (mut run, log) = open(&disk, &spec);
+    fill_with_aborted(&mut run, &log, 20);
+    drop(log);
+    run.shutdown();
+    futures::executor::block_on(disk.remove(&indexes(&disk)[0])).unwrap();
+    let (mut run, log) = open(&disk, &spec);
+    run.pool.run_until(log.create_stash(spec.leader_epoch)).unwrap();
+    run.pool.run_until(run.store.truncate_to(&spec.id(), Offset::ZERO)).unwrap();
+    run.pool.run_until(run.store.restore_stash(&spec.id())).unwrap();
+    let all: Vec<_> = (0..10).map(|n| 11 + 22 * n).collect();
+    assert_eq!(aborted_offsets(&mut run, &log, 0, 220), all);
+}
+
+#[test]
 fn a_truncation_does_not_need_the_missing_records_that_it_removes() {
     struct EmptyPeer;
     impl RecordSource for EmptyPeer {

@@ -114,7 +114,14 @@ impl<D: Disk> LogInner<D> {
             for segment in segments.iter().filter(|segment| suffix == "log" || segment.has_txn_index) {
                 let path =
                     |extension| self.segment_file(segment.base_offset, &format!("{suffix}{extension}"));
-                disk.hard_link(&path(from), &path(to)).await?;
+                match disk.hard_link(&path(from), &path(to)).await {
+                    // The index has yet to be rebuilt. An empty file is rebuilt too, whereas without a file
+                    // the restored segment would appear to have no aborted transactions.
+                    Err(error) if error.is_not_found() && suffix == aborted::SUFFIX => {
+                        disk.open(&path(to), OpenMode::CREATE).await?.close().await?;
+                    }
+                    linked => linked?,
+                }
             }
             disk.sync_dir(&self.directory()).await?;
         }
