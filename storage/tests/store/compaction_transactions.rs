@@ -246,6 +246,42 @@ fn aborted_batches_and_unneeded_markers_are_eventually_removed() {
     assert!(disk.files().iter().all(|file| file.extension().is_none_or(|e| e != "txnindex")));
 }
 
+#[test]
+fn an_aborted_transaction_is_indexed_only_with_the_segment_of_its_marker() {
+    let disk = SimDisk::new(1);
+    let mut run = open_compacted(&disk, compacted());
+    let (log, mut model) = (only_log(&run), Model::default());
+    let record = |options: BatchOptions, key: u64, value: &[u8]| {
+        let mut builder = BatchBuilder::new(options);
+        builder.append(NOW, Some(&key.to_be_bytes()), Some(value), &[]);
+        (builder.build().unwrap().to_vec(), Origin::Client)
+    };
+    // No two of these fit in a segment, so each starts one, and none are merged.
+    let large = |key| record(BatchOptions::default(), key, &[0; 2500]);
+    let transactional = BatchOptions {
+        producer_id: 7,
+        producer_epoch: 0,
+        base_sequence: 0,
+        is_transactional: true,
+        ..BatchOptions::default()
+    };
+    let abort = end_txn_marker(7, 1, EndTxnMarker { committed: false, coordinator_epoch: 0 }, NOW);
+    let segments = [
+        vec![large(1), record(transactional, 0, b"aborted")],
+        // The pass leaves this segment unchanged, and rewrites the next.
+        vec![large(2), (abort.to_vec(), Origin::Coordinator)],
+        vec![large(3), record(BatchOptions::default(), 3, b"newer")],
+        vec![large(4)],
+    ];
+    for (bytes, origin) in segments.into_iter().flatten() {
+        model.put(&mut run, &log, &bytes, origin);
+    }
+    assert_eq!(run.clean(NOW).unwrap().unwrap().segments, (3, 3));
+    let mut indexes = disk.files();
+    indexes.retain(|file| file.extension().is_some_and(|e| e == "txnindex"));
+    assert!(indexes.len() == 1 && indexes[0].ends_with("00000000000000000002.txnindex"), "{indexes:?}");
+}
+
 /// Whether the marker at `offset` ends a transaction that still has a batch.
 fn marker_is_needed(remaining: &[protocol::records::BatchView<'_>], offset: i64) -> bool {
     let at = remaining.iter().position(|batch| batch.base_offset() == offset).unwrap();

@@ -483,6 +483,8 @@ impl<D: Disk, H: CleanerHost> Pass<'_, D, H> {
                 is_unchanged &= self.clean_segment(next, &mut output, rules, &mut report.stats).await?;
                 consumed += 1;
             }
+            // Taken for an unchanged segment too, or its markers would be indexed with the next group.
+            let had_batches = self.filter_state.borrow_mut().take_aborted_with_batches();
             if is_unchanged && consumed == 1 {
                 return Ok((consumed, None));
             }
@@ -494,7 +496,6 @@ impl<D: Disk, H: CleanerHost> Pass<'_, D, H> {
             }
             // Aborted transactions with no batches left are dropped from the index, even though their markers
             // remain.
-            let had_batches = self.filter_state.borrow_mut().take_aborted_with_batches();
             let aborted =
                 aborted.iter().filter(|entry| had_batches.binary_search(&entry.marker_offset).is_ok());
             let content = NewSegment {
