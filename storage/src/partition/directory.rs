@@ -265,6 +265,12 @@ mod tests {
     }
 
     #[test]
+    fn removing_a_directory_that_is_already_gone_succeeds() {
+        let disk = crate::disk::SimDisk::new(1);
+        futures::executor::block_on(remove_now(&disk, Path::new("/data/orders-0"))).unwrap();
+    }
+
+    #[test]
     fn only_the_full_suffix_marks_a_deleted_directory() {
         assert!(is_deleted_dir_name("a.b-0.0123456789abcdef0123456789abcdef-delete"));
         assert!(!is_deleted_dir_name("topic-delete"));
