@@ -3,7 +3,9 @@
 use glommio::LocalExecutorBuilder;
 use std::fs::File;
 use std::process::Command;
+use std::sync::Mutex;
 use storage::disk::{DirectDisk, Disk, DiskFile, OpenMode};
+use tracing::{Event, Metadata, Subscriber, span};
 
 /// Just enough for an executor and this test.
 const OPEN_FILES: libc::rlim_t = 128;
@@ -62,5 +64,42 @@ fn a_blocked_open_completes_when_descriptors_become_available() {
         drop(held_files);
         syncing.await.expect("synced");
         opening.await.expect("opened");
+    });
+}
+
+/// Closes its files when the lack of descriptors is logged, which proves that an open has failed.
+struct CloseOnExhaustion(Mutex<Vec<File>>);
+
+impl Subscriber for CloseOnExhaustion {
+    fn enabled(&self, metadata: &Metadata<'_>) -> bool {
+        metadata.target() == "storage::disk::descriptors"
+    }
+    fn event(&self, _: &Event<'_>) {
+        self.0.lock().expect("not poisoned").clear();
+    }
+    fn new_span(&self, _: &span::Attributes<'_>) -> span::Id {
+        span::Id::from_u64(1)
+    }
+    fn record(&self, _: &span::Id, _: &span::Record<'_>) {}
+    fn record_follows_from(&self, _: &span::Id, _: &span::Id) {}
+    fn enter(&self, _: &span::Id) {}
+    fn exit(&self, _: &span::Id) {}
+}
+
+#[test]
+fn setting_the_modification_time_waits_for_a_descriptor() {
+    if passed_in_child_process() {
+        return;
+    }
+    let temp_dir = tempfile::tempdir().expect("a directory");
+    let (dir, path) = (temp_dir.path().to_owned(), temp_dir.path().join("a"));
+    std::fs::write(&path, b"").expect("created");
+    lower_open_file_limit();
+    LocalExecutorBuilder::default().make().expect("io_uring is allowed").run(async move {
+        let disk = DirectDisk::new(&dir, 1 << 20).await.expect("a disk");
+        let held_files: Vec<File> = std::iter::from_fn(|| File::open("/dev/null").ok()).collect();
+        let subscriber = CloseOnExhaustion(Mutex::new(held_files));
+        tracing::subscriber::set_global_default(subscriber).expect("the only subscriber");
+        disk.set_modified(&path, 1_000).await.expect("set");
     });
 }
