@@ -23,7 +23,8 @@ use coord::config::{
 };
 use coord::metadata::MetadataImage;
 use coord::names;
-use coord::security::Operation;
+use coord::security::acl::CLUSTER_NAME;
+use coord::security::{Operation, ResourceType};
 use protocol::ErrorCode;
 use protocol::client::{
     PRODUCE_REJECTION_CONFIG, STRAY_PARTITIONS_CONFIG, TIERED_REPLICAS_CONFIG, TIERING_FAILURE_CONFIG,
@@ -41,26 +42,29 @@ use crate::shard::Shard;
 /// Responds from this shard's image and the node's settings.
 pub(crate) async fn handle(call: Call) -> HandlerResult {
     let request: DescribeConfigsRequest<'_> = call.decode()?;
-    let tiering_error = if requests_status(&request, TIERING_FAILURE_CONFIG) {
+    // A denial is audited later, when the resource's result is built.
+    let is_authorized = call.is_authorized(Operation::DescribeConfigs, ResourceType::Cluster, CLUSTER_NAME);
+    let brokers = authorized_brokers(&request, is_authorized);
+    let tiering_error = if requests_status(&brokers, TIERING_FAILURE_CONFIG) {
         call.shard.tiering_error().await
     } else {
         None
     };
-    let produce_rejection = match requests_status(&request, PRODUCE_REJECTION_CONFIG) {
+    let produce_rejection = match requests_status(&brokers, PRODUCE_REJECTION_CONFIG) {
         true => {
             let query = |controller: &Rc<Shard>| ready(controller.produce_rejection_reason());
             call.shard.mesh.call(CONTROLLER_SHARD, query).await
         }
         false => None,
     };
-    let stray_count: usize = match requests_status(&request, STRAY_PARTITIONS_CONFIG) {
+    let stray_count: usize = match requests_status(&brokers, STRAY_PARTITIONS_CONFIG) {
         true => {
             let count = |shard: &Rc<Shard>| Rc::clone(shard).stray_partitions();
             call.shard.mesh.call_all(count).await.into_iter().sum()
         }
         false => 0,
     };
-    let tiered_count: usize = match requests_status(&request, TIERED_REPLICAS_CONFIG) {
+    let tiered_count: usize = match requests_status(&brokers, TIERED_REPLICAS_CONFIG) {
         true => {
             let count = |shard: &Rc<Shard>| Rc::clone(shard).tiered_replicas();
             call.shard.mesh.call_all(count).await.into_iter().sum()
@@ -69,13 +73,11 @@ pub(crate) async fn handle(call: Call) -> HandlerResult {
     };
     let image = call.shard.image();
     let broker = &call.shard.broker;
-    let has_broker_resource =
-        request.resources.iter().any(|resource| resource.resource_type == ConfigResourceType::Broker.wire());
     let live = call.shard.live_config();
-    let mut settings = if has_broker_resource {
-        kafka_names::broker_settings(&broker.config, &broker.listeners, &image)
-    } else {
+    let mut settings = if brokers.is_empty() {
         Vec::new()
+    } else {
+        kafka_names::broker_settings(&broker.config, &broker.listeners, &image)
     };
     settings.extend(produce_rejection.map(kafka_names::produce_rejection));
     settings.extend(tiering_error.map(kafka_names::tiering_failure));
@@ -109,11 +111,24 @@ fn mark_defaults(result: &mut DescribeConfigsResult<'_>) {
     }
 }
 
-/// Whether the request names a pseudo-config that reports broker status. These are returned only on explicit
+/// The request's broker resources, or none if the client may not describe the cluster's configs. Statuses are
+/// computed only for these, because that involves every shard and reads directories.
+fn authorized_brokers<'r, 'a>(
+    request: &'r DescribeConfigsRequest<'a>,
+    is_authorized: bool,
+) -> Vec<&'r DescribeConfigsResource<'a>> {
+    let broker_type = ConfigResourceType::Broker.wire();
+    request
+        .resources
+        .iter()
+        .filter(|resource| is_authorized && resource.resource_type == broker_type)
+        .collect()
+}
+
+/// Whether a resource names a pseudo-config that reports broker status. These are returned only on explicit
 /// request.
-fn requests_status(request: &DescribeConfigsRequest<'_>, status: &str) -> bool {
-    let mut names =
-        request.resources.iter().filter_map(|resource| resource.configuration_keys.as_ref()).flatten();
+fn requests_status(brokers: &[&DescribeConfigsResource<'_>], status: &str) -> bool {
+    let mut names = brokers.iter().filter_map(|resource| resource.configuration_keys.as_ref()).flatten();
     names.any(|name| name == status)
 }
 
@@ -123,7 +138,7 @@ struct ConfigDescriber<'a> {
     authorize: &'a dyn Fn(i8, &str) -> Result<(), ErrorCode>,
     image: &'a MetadataImage,
     node_id: i32,
-    /// This broker's settings if the request has a broker resource, and the requested pseudo-configs.
+    /// This broker's settings and the requested pseudo-configs, if there is an authorized broker resource.
     settings: Vec<BrokerSetting>,
     /// The dynamic cluster-wide defaults.
     cluster_settings: Vec<BrokerSetting>,

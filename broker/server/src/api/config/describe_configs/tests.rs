@@ -264,3 +264,15 @@ fn invalid_resources_are_rejected_as_in_kafka() {
         assert!(errors.iter().all(|(error, text)| *error == ErrorCode::INVALID_REQUEST && !text.is_empty()));
     }
 }
+
+#[test]
+fn a_status_is_computed_only_for_an_authorized_broker_resource() {
+    for (resource_type, is_authorized, expected) in
+        [(BROKER, true, true), (BROKER, false, false), (TOPIC, true, false)]
+    {
+        let query = request(vec![resource(resource_type, "1", Some(&[STRAY_PARTITIONS_CONFIG]))]);
+        let is_computed =
+            requests_status(&authorized_brokers(&query, is_authorized), STRAY_PARTITIONS_CONFIG);
+        assert_eq!(is_computed, expected, "type {resource_type}, authorized: {is_authorized}");
+    }
+}
