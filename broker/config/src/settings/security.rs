@@ -10,7 +10,7 @@ use protocol::sasl::{bearer, plain, scram};
 use rustls::crypto::CryptoProvider;
 
 use crate::settings::Config;
-use crate::settings::listeners::{Listener, SecurityProtocol};
+use crate::settings::listeners::{ClientListener, Listener, SecurityProtocol};
 use crate::values::{Value, ValueError};
 
 /// Principals, as Kafka lists them: `User:admin;User:CN=ops,O=example`.
@@ -164,22 +164,32 @@ impl Config {
 
     /// Whether any listener uses SASL or requests client certificates.
     pub fn authenticates_clients(&self) -> bool {
-        let authenticates = |listener| self.authentication_of(listener) != ClientAuth::None;
+        let authenticates = |listener: Listener| {
+            self.authentication_of(&listener.name, listener.protocol) != ClientAuth::None
+        };
         self.client_listeners().is_ok_and(|listeners| listeners.into_iter().any(authenticates))
     }
 
     /// Whether every listener has SASL or requires client certificates.
     pub fn requires_authentication(&self) -> bool {
-        let requires = |listener| self.authentication_of(listener) == ClientAuth::Required;
+        let requires = |listener: Listener| {
+            self.authentication_of(&listener.name, listener.protocol) == ClientAuth::Required
+        };
         self.client_listeners().is_ok_and(|listeners| listeners.into_iter().all(requires))
     }
 
+    /// Whether a client without credentials can connect to the listener, and no ACLs restrict it.
+    pub fn is_unprotected(&self, listener: &ClientListener) -> bool {
+        self.authorizer_config().is_none()
+            && self.authentication_of(&listener.name, listener.protocol) != ClientAuth::Required
+    }
+
     /// Whether the clients of a listener authenticate, by SASL or by certificate.
-    fn authentication_of(&self, listener: Listener) -> ClientAuth {
-        match listener.protocol {
+    fn authentication_of(&self, listener_name: &str, protocol: SecurityProtocol) -> ClientAuth {
+        match protocol {
             protocol if protocol.has_sasl() => ClientAuth::Required,
             SecurityProtocol::Ssl => {
-                self.for_listener(&listener.name).map_or(ClientAuth::None, |config| config.ssl_client_auth)
+                self.for_listener(listener_name).map_or(ClientAuth::None, |config| config.ssl_client_auth)
             }
             _ => ClientAuth::None,
         }
@@ -198,7 +208,7 @@ impl Config {
         // Invalid listeners are reported elsewhere.
         let Ok(listeners) = self.client_listeners() else { return Ok(0) };
         let strength = |listener: &Listener| {
-            let authentication = self.authentication_of(listener.clone());
+            let authentication = self.authentication_of(&listener.name, listener.protocol);
             (
                 authentication == ClientAuth::Required,
                 listener.protocol.has_tls(),
@@ -296,6 +306,27 @@ mod tests {
             assert!(config("PLAINTEXT://h:1", class).is_some());
         }
         assert!(Authorizer::read("org.example.MyAuthorizer").is_err());
+    }
+
+    #[test]
+    fn a_listener_is_unprotected_without_acls_unless_it_requires_credentials() {
+        for (protocol, ssl_client_auth, authorizer_class_name, expected) in [
+            (SecurityProtocol::Plaintext, ClientAuth::Required, Authorizer::Off, true),
+            (SecurityProtocol::Ssl, ClientAuth::None, Authorizer::Auto, true),
+            (SecurityProtocol::Ssl, ClientAuth::Requested, Authorizer::Off, true),
+            (SecurityProtocol::Ssl, ClientAuth::Required, Authorizer::Off, false),
+            (SecurityProtocol::Ssl, ClientAuth::None, Authorizer::On, false),
+            (SecurityProtocol::SaslSsl, ClientAuth::None, Authorizer::Off, false),
+        ] {
+            let config = Config { ssl_client_auth, authorizer_class_name, ..Config::default() };
+            let listener = ClientListener {
+                name: "CLIENTS".into(),
+                protocol,
+                address: ([127, 0, 0, 1], 9092).into(),
+                advertised: config.listen.clone(),
+            };
+            assert_eq!(config.is_unprotected(&listener), expected, "{protocol:?}, {ssl_client_auth:?}");
+        }
     }
 
     #[test]

@@ -16,16 +16,15 @@ pub use authorize::SessionAuthorizer;
 pub use login::AuthState;
 pub use session::Session;
 
-use broker_config::SecurityProtocol;
 use broker_engine::node::BrokerInfo;
 
-/// Returns warnings for these ports, unless they are bound to loopback: PLAINTEXT listeners without an
-/// authorizer, HTTP ports without authentication, and the admin port without a token.
+/// Returns warnings for these ports, unless they are bound to loopback: listeners with neither required
+/// authentication nor an authorizer, HTTP ports without authentication, and the admin port without a token.
 pub fn exposure_warnings(info: &BrokerInfo) -> Vec<String> {
     let mut warnings = Vec::new();
     let is_local = |address: std::net::SocketAddr| address.ip().to_canonical().is_loopback();
     for listener in info.listeners.iter().filter(|listener| !is_local(listener.address)) {
-        if listener.protocol == SecurityProtocol::Plaintext && info.config.authorizer_config().is_none() {
+        if info.config.is_unprotected(listener) {
             warnings.push(format!(
                 "anyone who can reach {} has full access to all data; see docs/security.md, or keep the port private",
                 listener.address
