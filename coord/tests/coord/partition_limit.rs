@@ -1,4 +1,4 @@
-//! Tests of the cluster-wide partition limit.
+//! Tests of the partition limits per cluster and per request.
 
 use coord::CoordError;
 use coord::metadata::decide::{
@@ -71,4 +71,29 @@ fn a_cluster_has_at_most_100_000_partitions_per_broker_besides_internal_topics()
     assert_eq!(rejections(image, context, &[(GROUP_METADATA_TOPIC, 50)]), [false]);
     add_broker(image, 2);
     assert_eq!(rejections(image, context, &[("b", 5)]), [false]);
+}
+
+#[test]
+fn one_request_adds_at_most_10_000_partitions_across_its_topics() {
+    let mut bits = 0u64;
+    let mut random = || {
+        bits += 1;
+        bits
+    };
+    let (context, image) = (&mut DecideContext { random: &mut random }, &mut MetadataImage::new());
+    add_broker(image, 1);
+    assert_eq!(rejections(image, context, &[("a", 1), ("b", 1)]), [false, false]);
+
+    for (count, is_rejected) in [(5_001, false), (5_002, true)] {
+        let commands = [("a", 5_001), ("b", count)].map(|(topic, count)| CreatePartitions {
+            topic: topic.to_owned(),
+            count,
+            assignments: None,
+        });
+        let grown = create_partitions(image, &commands, false, context);
+        assert_eq!(grown.records.len(), if is_rejected { 0 } else { 2 });
+        for (_, outcome) in &grown.reply {
+            assert_eq!(matches!(outcome, Err(CoordError::PolicyViolation(_))), is_rejected);
+        }
+    }
 }

@@ -15,8 +15,8 @@ use crate::placement;
 use crate::record::MetadataRecord;
 use crate::slots::SlotAssigner;
 
-/// The maximum number of partitions that one CreateTopics request may create, or that one CreatePartitions
-/// request may add to each topic (Kafka's `MAX_PARTITIONS_PER_BATCH`).
+/// The maximum number of partitions that one CreateTopics or CreatePartitions request may create (Kafka's
+/// `MAX_PARTITIONS_PER_BATCH`).
 pub const MAX_PARTITIONS_PER_REQUEST: usize = 10_000;
 /// The cluster's partition limit per registered broker. Every node keeps all partitions in memory.
 const MAX_PARTITIONS_PER_BROKER: usize = 100_000;
@@ -37,19 +37,22 @@ pub struct CreatePartitions {
 pub type CreatePartitionsReply = Vec<(String, Result<(), CoordError>)>;
 
 /// Adds partitions to each topic independently. Replies with an outcome for each *distinct* name, in order of
-/// first appearance. A duplicate name fails once.
+/// first appearance. A duplicate name fails once. All topics fail if the request asks for more than
+/// [`MAX_PARTITIONS_PER_REQUEST`] new partitions in total.
 pub fn create_partitions(
     image: &MetadataImage,
     commands: &[CreatePartitions],
     validate_only: bool,
     context: &mut DecideContext<'_>,
 ) -> Decision<CreatePartitionsReply> {
+    let requested = commands.iter().map(|command| additional_partitions(image, command)).sum::<usize>();
     let (mut records, mut added) = (Vec::new(), 0);
     let mut slots = SlotAssigner::new(image);
     let reply = decide_each(
         commands,
         |command| &command.topic,
         |command| {
+            check_count(requested)?;
             let topic = image.topic(&command.topic).ok_or(CoordError::UnknownTopicOrPartition)?;
             let mut partitions = plan_partitions(image, topic, command, context)?;
             reserve_partitions(image, &mut added, partitions.len())?;
@@ -62,6 +65,12 @@ pub fn create_partitions(
         },
     );
     Decision { records, reply }
+}
+
+/// The number of partitions that a command asks to add; 0 for an unknown topic.
+fn additional_partitions(image: &MetadataImage, command: &CreatePartitions) -> usize {
+    let count = usize::try_from(command.count).unwrap_or(0);
+    image.topic(&command.topic).map_or(0, |topic| count.saturating_sub(topic.partitions.len()))
 }
 
 /// Validates a command, and returns the topic's new partitions (KIP-195).
@@ -92,7 +101,6 @@ fn plan_partitions(
         return Err(CoordError::InvalidPartitions(message));
     }
     let additional = (requested - current) as usize;
-    check_count(additional)?;
     if format!("{}-{}", topic.name, requested - 1).len() > FILE_NAME_BYTES_MAX {
         let message = format!("The topic's name is too long for the directories of {requested} partitions.");
         return Err(CoordError::InvalidPartitions(message));
