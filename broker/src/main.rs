@@ -88,15 +88,15 @@ fn run(flags: &Flags) -> Result<(), Error> {
         // SAFETY: as above.
         unsafe { std::env::set_var("KRB5RCACHEDIR", SHARED_MEMORY) };
     }
-    let mut planned = config.clone();
+    let mut planned = MergedConfig { config: config.clone(), origins: origins.clone() };
     if let Some((port, chroot)) = local_zookeeper {
-        problems.record(local_cluster::preview(&mut planned, port, chroot));
+        problems.record(local_cluster::preview(&mut planned.config, port, chroot));
     }
     if flags.check {
         problems.record(logging::check_filter(&config.log_filter));
         notes.iter().for_each(|note| println!("{note}"));
         Preflight::check(&planned, problems)?.iter().for_each(|warning| println!("{warning}"));
-        print!("{}", PortTable::planned(&planned));
+        print!("{}", PortTable::planned(&planned.config));
         println!("The configuration is valid.");
         return Ok(());
     }

@@ -215,12 +215,10 @@ fn start(dir: &Path) -> (std::thread::JoinHandle<()>, std::net::SocketAddr) {
     let settings = settings.map(|(name, value)| (name.to_owned(), value));
     let config = load(None, std::iter::empty(), &settings).expect("a valid configuration");
     let broker = std::thread::spawn(move || {
-        server::run(
-            broker_config::sources::MergedConfig { config: config.clone(), ..Default::default() },
-            broker::process::preflight::Preflight::new(&config, Default::default()).expect("valid"),
-            None,
-        )
-        .expect("the broker runs and stops")
+        let merged = broker_config::sources::MergedConfig { config, ..Default::default() };
+        let preflight =
+            broker::process::preflight::Preflight::new(&merged, Default::default()).expect("valid");
+        server::run(merged, preflight, None).expect("the broker runs and stops")
     });
     let deadline = Instant::now() + DEADLINE;
     while !ready_file.exists() {

@@ -7,6 +7,7 @@ use std::net::ToSocketAddrs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use broker_config::sources::MergedConfig;
 use broker_config::{Config, HostPort, Listener, ZOOKEEPER_LISTENER, identity};
 use broker_engine::node::Error;
 use broker_server::access::login;
@@ -60,7 +61,8 @@ impl Problems {
 
 impl Preflight {
     /// Runs the checks. Fails if any of them fails, or if `problems` is not empty.
-    pub fn new(config: &Config, mut problems: Problems) -> Result<Preflight, Error> {
+    pub fn new(settings: &MergedConfig, mut problems: Problems) -> Result<Preflight, Error> {
+        let config = &settings.config;
         let (listeners, mut warnings) = (tls::all_listeners(config), Vec::new());
         let (io, plan) = (problems.record(IoPlan::new(config)), problems.record(ResourcePlan::new(config)));
         problems.record(TopicDefaults::from_properties(&config.topic_defaults));
@@ -89,7 +91,7 @@ impl Preflight {
         let pending =
             config.pending_users_file.as_deref().and_then(|file| problems.record(pending_users::read(file)));
         pending_users::add_to(&mut bootstrap_users, pending.unwrap_or_default());
-        problems.0.extend(port_conflicts(config));
+        problems.0.extend(port_conflicts(settings));
         let oauth_keys = Arc::new(problems.record(JwksCache::load(config)).unwrap_or_default());
         let per_ip = problems.record(PerIpLimits::new(config)).flatten().map(Arc::new);
         let bucket = config.remote_url.as_deref().and_then(|url| {
@@ -136,8 +138,9 @@ impl Preflight {
 
     /// For `--check`: also checks the listen addresses, the stored node id and the extra data directories.
     /// Does not detect a port in use or a locked directory. Returns the warnings.
-    pub fn check(config: &Config, mut problems: Problems) -> Result<Vec<String>, Error> {
-        for (_, address) in required_ports(config) {
+    pub fn check(settings: &MergedConfig, mut problems: Problems) -> Result<Vec<String>, Error> {
+        let config = &settings.config;
+        for (_, address) in required_ports(settings) {
             problems.record(check_address(&address));
         }
         problems.record(check_address(&config.admin));
@@ -163,7 +166,7 @@ impl Preflight {
         if node_identity.is_none() {
             problems.0.append(&mut offline);
         }
-        let Preflight { io, warnings, .. } = Preflight::new(config, problems)?;
+        let Preflight { io, warnings, .. } = Preflight::new(settings, problems)?;
         let fallback =
             io.fallback_reasons.iter().map(|reason| format!("the broker will use epoll: {reason}"));
         Ok(warnings.into_iter().chain(offline).chain(fallback).collect())
@@ -171,7 +174,8 @@ impl Preflight {
 }
 
 /// The names and addresses of the ports that the broker must bind in order to start.
-fn required_ports(config: &Config) -> Vec<(String, HostPort)> {
+fn required_ports(settings: &MergedConfig) -> Vec<(String, HostPort)> {
+    let config = &settings.config;
     let listeners = config.client_listeners().unwrap_or_default().into_iter();
     let others = [
         ("the internal listener", cluster::listen_address(config).cloned()),
@@ -182,7 +186,7 @@ fn required_ports(config: &Config) -> Vec<(String, HostPort)> {
         ("schema_registry_listen", config.schema_registry_listen.clone()),
         ("http_proxy_listen", config.http_proxy_listen.clone()),
         // Unless `admin` is set explicitly, the next free port is chosen if the default one is in use.
-        ("admin", Some(config.admin.clone()).filter(|admin| admin.port != Config::default().admin.port)),
+        ("admin", settings.is_explicit("admin").then(|| config.admin.clone())),
     ];
     let others = others.into_iter().filter_map(|(name, address)| Some((name.to_owned(), address?)));
     listeners.map(|listener| (format!("listener {}", listener.name), listener.listen)).chain(others).collect()
@@ -198,7 +202,7 @@ fn check_address(address: &HostPort) -> Result<(), String> {
     }
 }
 
-fn port_conflicts(config: &Config) -> Vec<String> {
+fn port_conflicts(settings: &MergedConfig) -> Vec<String> {
     let ip = |address: &HostPort| Some((address.host.as_str(), 0).to_socket_addrs().ok()?.next()?.ip());
     let overlap = |first: &HostPort, second: &HostPort| {
         ip(first).zip(ip(second)).is_some_and(|(first, second)| {
@@ -206,9 +210,9 @@ fn port_conflicts(config: &Config) -> Vec<String> {
                 || first.is_ipv4() == second.is_ipv4() && (first.is_unspecified() || second.is_unspecified())
         })
     };
-    let ports = required_ports(config);
+    let ports = required_ports(settings);
     // The configuration's own check reports client listeners with equal addresses.
-    let client_listener_count = config.client_listeners().map_or(0, |listeners| listeners.len());
+    let client_listener_count = settings.config.client_listeners().map_or(0, |listeners| listeners.len());
     let mut conflicts = Vec::new();
     for (index, (name, address)) in ports.iter().enumerate().filter(|(_, (_, address))| address.port != 0) {
         for (other_name, other) in
@@ -282,13 +286,14 @@ mod tests {
             ("PLAINTEXT://127.0.0.2:9193", "controller_quorum_voters", "1@127.0.0.1:9193", 0),
             ("PLAINTEXT://:9193,SSL://127.0.0.1:9193", "admin", "127.0.0.1:0", 1),
             ("PLAINTEXT://:9193", "admin", "127.0.0.1:9193", 1),
+            ("PLAINTEXT://:9644", "admin", "127.0.0.1:9644", 1),
             ("PLAINTEXT://:2181", "zookeeper_listen", "127.0.0.1:2181", 1),
             ("PLAINTEXT://:2181,SSL://:9644", "zookeeper_listen", "auto", 0),
         ] {
             let settings = [("listeners", listeners), ("cluster_secret_file", "secret"), (setting, value)];
             let settings = settings.map(|(name, value)| (name.to_owned(), value.to_owned()));
-            let config = broker_config::load(None, std::iter::empty(), &settings).unwrap();
-            assert_eq!(port_conflicts(&config).len(), conflicts, "{listeners} {value}");
+            let merged = broker_config::read(None, std::iter::empty(), &settings).unwrap().merged;
+            assert_eq!(port_conflicts(&merged).len(), conflicts, "{listeners} {value}");
         }
     }
 }

@@ -87,14 +87,15 @@ pub fn run(
     bootstrap_servers::resolve(&mut config)?;
     let (listeners, kafka) = bind_listeners(&config, count)?;
     let zookeeper = zookeeper::listener::bind_sockets(&config, count)?;
-    let admin_socket = if is_admin_explicit { bind(&config.admin, 1) } else { bind_next_free(&config.admin) };
-    let admin_socket = admin_socket.map_err(|e| Error::listen("admin", &config.admin, e))?;
     let registry = bind_optional("schema_registry_listen", &config.schema_registry_listen)?;
     let proxy = bind_optional("http_proxy_listen", &config.http_proxy_listen)?;
     let internal = cluster::listen_address(&config);
     let internal =
         internal.map(|address| bind(address, count).map_err(|e| Error::listen("cluster_listen", address, e)));
     let internal = internal.transpose()?;
+    // Bound last, so that the search for a free port cannot take the port of another listener.
+    let admin_socket = if is_admin_explicit { bind(&config.admin, 1) } else { bind_next_free(&config.admin) };
+    let admin_socket = admin_socket.map_err(|e| Error::listen("admin", &config.admin, e))?;
     let cluster = internal.as_ref().map(|sockets| cluster::info(&config, sockets.address));
     let cluster = cluster.transpose().map_err(Error::other)?;
     let progress_signals: Vec<Arc<ProgressSignal>> = shards.cores.iter().map(|_| Arc::default()).collect();

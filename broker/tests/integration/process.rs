@@ -50,6 +50,23 @@ fn startup_fails_on_a_port_that_another_broker_uses() {
 }
 
 #[test]
+fn a_default_admin_port_yields_to_a_configured_port() {
+    // Not 127.0.0.1, where another test may have been allocated the next port.
+    let address = SocketAddr::from(([127, 0, 0, 2], free_ports(1)[0]));
+    let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a directory");
+    let template = broker_command(dir.path());
+    let args: Vec<_> = template.get_args().collect();
+    let mut command = Command::new(template.get_program());
+    command.args(args.chunks(2).filter(|flag| flag[0] != "--admin").flatten());
+    command.envs(template.get_envs().filter_map(|(name, value)| Some((name, value?))));
+    command.env("BROKER_DEFAULTS", format!("admin={address}"));
+    command.arg(format!("--set=schema_registry_listen={address}"));
+    let mut broker = RunningBroker::launch(command.stdout(Stdio::null()).stderr(Stdio::piped()), dir.path());
+    broker.wait_until_ready();
+    assert_ne!(broker.admin, address);
+}
+
+#[test]
 fn one_of_two_brokers_started_concurrently_on_the_same_port_fails() {
     let address = SocketAddr::from(([127, 0, 0, 1], free_ports(1)[0]));
     for setting in ["listen", "admin"] {
