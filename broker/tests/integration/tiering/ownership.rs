@@ -166,7 +166,9 @@ fn an_unlisted_chunk_is_quarantined_and_deleted_only_if_its_offsets_are_elsewher
     let broker = RunningBroker::start_in(broker.kill(), &bucket.flags(&[]));
     bucket.await_cleanup(&broker);
     bucket.await_cleanup(&broker);
-    let chunk = bucket.chunks_with("forgotten").pop().expect("a chunk past the manifest's end is kept");
+    let mut chunks = bucket.chunks_with("forgotten");
+    assert_eq!(chunks.len(), 1, "a chunk past the manifest's end is kept");
+    let chunk = chunks.remove(0);
     let intact = std::fs::read(&chunk).unwrap();
     corrupt("forgotten", &chunk);
     tier(&broker, "t", "", "second\n");
