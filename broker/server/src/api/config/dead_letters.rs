@@ -109,7 +109,8 @@ fn require_stored_owners(call: &Call, name: &str) -> Result<(), ResourceError> {
 }
 
 /// Authorizes an edit that sets no new dead-letter topic, but may change `COPY_RECORDS` or `RECORD_TTL`.
-/// These can copy more data with the permissions of the owner, or of whoever sets the topic later.
+/// These configs can cause more data to be copied with the owner's permissions. If the group has no
+/// dead-letter topic yet, they take effect with the permissions of the principal that sets one.
 fn authorize_copying(
     call: &Call,
     group: &str,
