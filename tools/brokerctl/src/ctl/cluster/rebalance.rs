@@ -15,7 +15,8 @@ use crate::ctl::{CtlError, GlobalArgs};
 
 const NOTES: &str = "\
 Without --execute, only the plan is shown. It spreads the replicas of each partition over racks, then evens out the number of \
-replicas, disk use and preferred leaders of all brokers. Producers and consumers keep running. All brokers must be up.";
+replicas, disk use and preferred leaders of all brokers. Producers and consumers keep running. All brokers must be up, \
+except those listed in --exclude.";
 
 /// Twice the default `low_space_bytes`, which a client cannot read.
 const RESERVE_BYTES: u64 = 2 << 30;
