@@ -223,7 +223,7 @@ impl ShardTask {
         }
         shard.notify_coordinators(ShardChange::AppendsEnabled);
         peers::serve(&shard, broker_engine::schemas::handle);
-        api::operator_links::serve(&shard);
+        api::console_links::serve(&shard);
         relay::serve(&shard);
         repair::start(&shard).await;
         shard.open_replication();

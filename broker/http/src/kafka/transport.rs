@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use broker_engine::controller::CONTROLLER_SHARD;
 use broker_runtime::placement::ShardId;
-use broker_server::api::operator_links;
+use broker_server::api::console_links;
 use broker_server::shard::InternalRequestError;
 use broker_server::shard::peers::{self, PeerError};
 use broker_transport::net::LENGTH_BYTES;
@@ -209,7 +209,7 @@ impl NodeStream<'_> {
                     return Err(ExchangeError::Starting);
                 }
                 let segments = match is_local {
-                    true => operator_links::handle_locally(&shard, session, request).await?,
+                    true => console_links::handle_locally(&shard, session, request).await?,
                     false => peers::forward_to_node(&shard, node, &session, request).await?,
                 };
                 Ok(ResponseFrame::new(segments, reservation, tenant))

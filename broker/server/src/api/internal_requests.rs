@@ -6,7 +6,7 @@ use broker_engine::links::rpc::{client_request_frame, decode_response_frame};
 use protocol::Request;
 use protocol::messages::create_topics::{CreatableTopic, CreateTopicsRequest};
 
-use super::operator;
+use super::connectionless;
 use crate::security::Session;
 use crate::shard::{InternalRequestError, Shard};
 
@@ -25,8 +25,9 @@ pub async fn send<'q, Q: Request<'q>>(
     read: impl for<'r> FnOnce(Q::Response<'r>) -> Outcomes,
 ) -> Result<Outcomes, InternalRequestError> {
     let frame = client_request_frame(0, Some("broker"), request, version)?;
-    let response_segments =
-        operator::handle(shard, Session::for_node(), frame).await.map_err(InternalRequestError::Rejected)?;
+    let response_segments = connectionless::handle(shard, Session::for_node(), frame)
+        .await
+        .map_err(InternalRequestError::Rejected)?;
     let encoded = response_segments.concat();
     let response = decode_response_frame::<Q::Response<'_>>(&encoded, version)?;
     Ok(read(response))

@@ -3,19 +3,19 @@
 //!
 //! - `table`: the supported requests with their versions, handlers and required ACLs; clients see this list;
 //! - `dispatch`: routes a request to its handler; `forward`: requests that the active controller handles;
-//! - `internal_requests`, `operator`, `operator_links`: requests without a client connection;
+//! - `connectionless`, `console_links`, `internal_requests`: requests without a client connection;
 //! - `topics`, `coordinators`, `groups`, `share`, `transactions`, `config`, `security`, `cluster`, `repair`,
 //!   `remote`, `schemas`, `telemetry`: the handlers.
 
 mod cluster;
 mod config;
+pub(crate) mod connectionless;
+pub mod console_links;
 pub(crate) mod coordinators;
 mod dispatch;
 mod forward;
 mod groups;
 pub mod internal_requests;
-pub(crate) mod operator;
-pub mod operator_links;
 mod remote;
 mod repair;
 mod schemas;

@@ -12,7 +12,7 @@ use protocol::ErrorCode;
 use protocol::messages::create_topics::{CreatableTopic, CreateTopicsRequest, CreateTopicsResponse};
 
 use crate::api::call::Call;
-use crate::api::operator;
+use crate::api::connectionless;
 use crate::security::Session;
 use crate::shard::Shard;
 
@@ -50,7 +50,8 @@ async fn create(
 ) -> Result<(), Box<dyn Error>> {
     let request = CreateTopicsRequest { topics, ..Default::default() };
     let frame = client_request_frame(0, Some(client_id), &request, CREATE_TOPICS_VERSION)?;
-    let response = operator::handle(shard, session, frame).await.map_err(|error| error.to_string())?.concat();
+    let response =
+        connectionless::handle(shard, session, frame).await.map_err(|error| error.to_string())?.concat();
     let response = decode_response_frame::<CreateTopicsResponse<'_>>(&response, CREATE_TOPICS_VERSION)?;
     for topic in &response.topics {
         let code = ErrorCode(topic.error_code);

@@ -8,7 +8,7 @@ use broker_transport::cluster::Purpose;
 use bytes::{Buf, Bytes};
 
 use crate::access::discovery::NodeSecurity;
-use crate::api::operator;
+use crate::api::connectionless;
 use crate::security::Session;
 use crate::shard::peers::{
     CLIENT_METRICS, HISTORY, KAFKA_REQUEST, RESPONSE_BYTES_MAX, SECURITY, STATUS_OK, USER_REQUEST,
@@ -69,7 +69,8 @@ pub async fn handle_locally(
     session: Session,
     frame: Bytes,
 ) -> Result<Vec<Bytes>, InternalRequestError> {
-    let response = operator::handle(shard, session, frame).await.map_err(InternalRequestError::Rejected)?;
+    let response =
+        connectionless::handle(shard, session, frame).await.map_err(InternalRequestError::Rejected)?;
     let segments: Vec<Bytes> = response.into_iter().collect();
     let bytes: usize = segments.iter().map(Bytes::len).sum();
     if bytes > RESPONSE_BYTES_MAX {
