@@ -156,7 +156,10 @@ pub(crate) async fn flush_round<D: Disk>(
     let selected = shared.dirty.borrow_mut().take_oldest(logs_max);
     let releasable = shared.dirty.borrow().releasable_up_to(up_to);
     let release_up_to = Some(releasable).filter(|releasable| *releasable > shared.released.get());
-    let started_ms = shared.now_ms.get();
+    let (started_ms, started_at) = (shared.now_ms.get(), shared.disk.elapsed());
+    // Creating files, or syncing thousands of them, takes long even on a disk with spare bandwidth.
+    let measures_bandwidth =
+        retained.is_none() && shared.dirty.borrow().len() == 0 && !selected.iter().any(|log| log.is_new);
     shared.dirty_since_ms.set(None);
     let flushed = async {
         let logs: Vec<LogIndex> = selected.iter().map(|log| log.index).collect();
@@ -170,6 +173,9 @@ pub(crate) async fn flush_round<D: Disk>(
     requeue_dirty(shared, selected, flushed.is_ok().then_some(up_to), started_ms);
     flushed?;
 
+    if measures_bandwidth {
+        shared.saturation.borrow_mut().on_copied(started_at..shared.disk.elapsed(), shared.now_ms.get());
+    }
     if let Some(released) = release_up_to {
         shared.journal.release(CommitSeq(released));
         shared.released.set(released);

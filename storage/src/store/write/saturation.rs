@@ -1,15 +1,20 @@
 //! Detection of a disk that lacks the bandwidth to write each byte twice. Performs no I/O.
 //!
-//! The disk counts as saturated when the flusher falls behind. Copying to segments then stops until the load
-//! has halved, or until a hold time expires. That time doubles, up to a limit, if the flusher soon falls
-//! behind again.
+//! The disk counts as saturated when the flusher falls behind, or is rarely idle: producers with a fixed
+//! number of requests in flight slow down instead of building a backlog. Copying to segments then stops until
+//! the load has halved, or until a hold time expires. That time doubles, up to a limit, if the disk is soon
+//! saturated again.
 
-use std::ops::RangeInclusive;
+use std::ops::{Range, RangeInclusive};
+use std::time::Duration;
 
 use crate::clock::MonotonicMs;
 
 /// The flusher is behind when the journal has grown by this many files during consecutive rounds.
 const FILES_BEHIND: usize = 2;
+/// The disk is also saturated when copying takes this share of an interval of at least [`INTERVAL_MIN`].
+const COPY_TIME_SHARE_MAX: f64 = 0.75;
+const INTERVAL_MIN: Duration = Duration::from_secs(2);
 const HOLD_MS: RangeInclusive<i64> = 30_000..=480_000;
 /// Ticks for which the load must stay below half of its peak.
 const LOW_LOAD_TICKS: u32 = 3;
@@ -18,6 +23,8 @@ const LOW_LOAD_TICKS: u32 = 3;
 pub(crate) struct Saturation {
     /// The fewest journal files in use since the flusher was last idle.
     fewest_files: Option<usize>,
+    /// The start of the current interval, and the time spent copying in it.
+    interval: (Duration, Duration),
     period: Option<Period>,
     /// The end and the length of the last period that has expired under load.
     last_expired_period: Option<(MonotonicMs, i64)>,
@@ -51,7 +58,26 @@ impl Saturation {
     ) {
         let fewest = self.fewest_files.map_or(used_files, |fewest| fewest.min(used_files));
         self.fewest_files = Some(fewest);
-        if self.period.is_none() && (is_under_pressure || used_files >= fewest + FILES_BEHIND) {
+        if is_under_pressure || used_files >= fewest + FILES_BEHIND {
+            self.start_period(now_ms);
+        }
+    }
+
+    /// Records when a round that was limited by the disk's bandwidth started and ended.
+    pub(crate) fn on_copied(&mut self, round: Range<Duration>, now_ms: MonotonicMs) {
+        let (start, copy_time) = &mut self.interval;
+        *copy_time += round.end - round.start;
+        let (length, copy_time) = (round.end - *start, *copy_time);
+        if length >= INTERVAL_MIN {
+            self.interval = (round.end, Duration::ZERO);
+            if copy_time.div_duration_f64(length) >= COPY_TIME_SHARE_MAX {
+                self.start_period(now_ms);
+            }
+        }
+    }
+
+    fn start_period(&mut self, now_ms: MonotonicMs) {
+        if self.period.is_none() {
             let recent =
                 self.last_expired_period.take().filter(|(end_ms, _)| now_ms - *end_ms < *HOLD_MS.start());
             let hold_ms = recent.map_or(*HOLD_MS.start(), |(_, hold_ms)| (2 * hold_ms).min(*HOLD_MS.end()));
@@ -118,6 +144,24 @@ mod tests {
         assert_eq!(shard.run(100, 60), 0);
         assert!(shard.run(1000, 125) > 980);
         assert!(shard.run(100, 60) < LOW_LOAD_TICKS);
+    }
+
+    /// The second in which rounds of `copy_ms`, one per second, are found to saturate the disk.
+    fn first_saturated_second(copy_ms: u64) -> Option<u64> {
+        let mut saturation = Saturation::default();
+        (100..200).find(|&second| {
+            let (start, now_ms) = (Duration::from_secs(second), MonotonicMs(second as i64 * 1000));
+            saturation.on_round_started(1, false, now_ms);
+            saturation.on_copied(start..start + Duration::from_millis(copy_ms), now_ms);
+            saturation.on_flusher_idle();
+            saturation.is_saturated()
+        })
+    }
+
+    #[test]
+    fn a_flusher_that_keeps_up_but_is_rarely_idle_saturates_the_disk() {
+        assert_eq!(first_saturated_second(900), Some(102));
+        assert_eq!(first_saturated_second(600), None);
     }
 
     #[test]
