@@ -12,6 +12,7 @@ use protocol::{EncodeError, ErrorCode};
 use storage::clock::{MonotonicMs, ValidatedWallClockMs, WallClockMs};
 
 use crate::security::AccessRights;
+use crate::timers::Timers;
 
 /// The current time, passed to a coordinator with each call.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -130,17 +131,20 @@ pub type OutputOf<C> =
 const DEADLINES_PER_TICK: usize = 1_000;
 
 /// Handles expired deadlines for a coordinator's [`tick`](Coordinator::tick). Stops at the first one that
-/// produces records, because the next decision may depend on their replay.
-pub fn handle_due_timers<C: Coordinator, Timer>(
+/// produces records, because the next decision may depend on their replay. Also stops at a timer that its
+/// handler makes due again, so that a long scan yields between its steps.
+pub fn handle_due_timers<C: Coordinator, Timer: Ord + Clone>(
     coordinator: &mut C,
-    pop_due: impl Fn(&mut C) -> Option<Timer>,
+    now_ms: MonotonicMs,
+    timers: impl Fn(&mut C) -> &mut Timers<Timer>,
     handle: impl Fn(&mut C, Timer) -> OutputOf<C>,
 ) -> OutputOf<C> {
     let mut output = Output::default();
     for _ in 0..DEADLINES_PER_TICK {
-        let Some(timer) = pop_due(coordinator) else { break };
-        output.extend(handle(coordinator, timer));
-        if !output.records.is_empty() {
+        let Some(timer) = timers(coordinator).pop_due(now_ms) else { break };
+        output.extend(handle(coordinator, timer.clone()));
+        let is_due_again = timers(coordinator).deadline_ms(&timer).is_some_and(|due_ms| due_ms <= now_ms);
+        if is_due_again || !output.records.is_empty() {
             break;
         }
     }

@@ -362,7 +362,7 @@ impl Coordinator for GroupCoordinator {
 
     fn tick(&mut self, now: Now) -> Output {
         self.advance_clock(now);
-        handle_due_timers(self, |this| this.timers.pop_due(now.monotonic), Self::on_timer)
+        handle_due_timers(self, now.monotonic, |this| &mut this.timers, Self::on_timer)
     }
 
     /// Fails the output's replies, and rolls back transient state so that the affected groups can make

@@ -359,7 +359,8 @@ impl Coordinator for TransactionCoordinator {
         self.check();
         handle_due_timers(
             self,
-            |this| this.timers.pop_due(now.monotonic),
+            now.monotonic,
+            |this| &mut this.timers,
             |this, timer| match timer {
                 Timer::Timeout(id) => this.time_out(&id),
                 Timer::Waiters(id) => this.poll_waiters(&id),

@@ -608,7 +608,8 @@ impl Coordinator for ZnodeCoordinator {
         self.advance_clock(now);
         handle_due_timers(
             self,
-            |this| this.timers.pop_due(now.monotonic),
+            now.monotonic,
+            |this| &mut this.timers,
             |this, timer| match timer {
                 Timer::Session(id) => this.expire(id),
                 Timer::Sweep => this.sweep(),

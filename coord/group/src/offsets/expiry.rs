@@ -97,12 +97,6 @@ impl RetentionStart {
     }
 }
 
-/// The delay before a scan resumes at `cursor`. A full batch ends the tick by itself. After
-/// [`MAX_SCANNED_PER_TICK`] there may be no records, and a due timer would run in the same tick.
-pub(super) fn resume_delay_ms(cursor: &Bound<Rc<str>>) -> i64 {
-    matches!(cursor, Bound::Excluded(_)).into()
-}
-
 impl GroupCoordinator {
     /// Removes expired offsets and unused groups. A full scan may span several ticks.
     pub(crate) fn expire_offsets(&mut self) -> Output {
@@ -125,7 +119,7 @@ impl GroupCoordinator {
             }
         }
         let delay_ms = match &self.cleanup.expiry_cursor {
-            Some(cursor) => resume_delay_ms(cursor),
+            Some(_) => 0,
             None => self.config.offsets_retention_check_interval_ms.max(1),
         };
         self.timers.schedule(Timer::OffsetExpiry, self.now.monotonic + delay_ms);

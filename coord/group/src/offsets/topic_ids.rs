@@ -13,7 +13,7 @@ use uuid::Uuid;
 
 use super::BatchBudget;
 use super::delete::offset_tombstone;
-use super::expiry::{MAX_SCANNED_PER_TICK, resume_delay_ms};
+use super::expiry::MAX_SCANNED_PER_TICK;
 use super::store::OffsetAndMetadata;
 use crate::api::Output;
 use crate::coordinator::GroupCoordinator;
@@ -45,8 +45,8 @@ impl GroupCoordinator {
         let mut output = Output::default();
         let from = self.cleanup.topic_id_cursor.take().unwrap_or(Bound::Unbounded);
         self.cleanup.topic_id_cursor = self.scan_groups(from, &mut output.records);
-        if let Some(cursor) = &self.cleanup.topic_id_cursor {
-            self.timers.schedule(Timer::TopicIds, self.now.monotonic + resume_delay_ms(cursor));
+        if self.cleanup.topic_id_cursor.is_some() {
+            self.timers.schedule(Timer::TopicIds, self.now.monotonic);
         }
         output
     }

@@ -105,11 +105,11 @@ fn a_scan_that_finds_nothing_still_yields_at_its_limit() {
     for partition in 0..MAX_SCANNED_PER_TICK as i32 {
         harness.commit(&Commit { partition, ..Commit::default() });
     }
-    harness.advance(CHECK_INTERVAL_MS);
-    for scan in ["expiry", "topic ids"] {
-        let resumes_ms = harness.coordinator.next_deadline_ms().map(|due| due.0 - harness.now_ms);
-        assert_eq!(resumes_ms, Some(1), "{scan}");
-        harness.advance(1);
+    harness.now_ms += CHECK_INTERVAL_MS;
+    let now = harness.now();
+    for (step, delay_ms) in [("expiry", 0), ("topic ids", 0), ("end of the scans", CHECK_INTERVAL_MS)] {
+        assert!(harness.coordinator.tick(now).is_empty(), "{step}");
+        assert_eq!(harness.coordinator.next_deadline_ms(), Some(now.monotonic + delay_ms), "{step}");
     }
 }
 
