@@ -155,6 +155,11 @@ impl Quotas {
         Ok(())
     }
 
+    /// Whether `path` is where a quota, if it exists, reports its usage.
+    pub(super) fn is_stats_node(path: &str) -> bool {
+        Self::subtree_path(path, STATS).is_some()
+    }
+
     /// Generates the data of a `zookeeper_stats` node: the usage of its subtree.
     pub fn stats(&self, path: &str) -> Option<String> {
         let quota = self.by_path.get(Self::subtree_path(path, STATS)?)?;

@@ -21,6 +21,10 @@ pub struct ReadContext<'a> {
     /// Supplies the data of `zookeeper_stats` nodes.
     pub quotas: &'a Quotas,
     pub identities: &'a Identities,
+    /// The zxid of the last ACL change of any node.
+    pub acl_zxid: i64,
+    /// The zxid of the last change of any kind.
+    pub last_zxid: i64,
 }
 
 /// The data and stat of a stored or virtual node.
@@ -40,10 +44,18 @@ pub fn stat(tree: &Tree, view: &View, path: &str) -> Option<Stat> {
 
 impl<'a> ReadContext<'a> {
     /// The zxid of the last change on which a read of `path` depends. A deletion counts as a change of the
-    /// parent.
+    /// parent. A node does not record when its ACL changed, so every read depends on the last ACL change.
     pub fn last_change_zxid(&self, path: &str) -> i64 {
+        self.content_zxid(path).max(self.acl_zxid)
+    }
+
+    fn content_zxid(&self, path: &str) -> i64 {
         if self.view.is_virtual(path) {
             return self.view.zxid();
+        }
+        // The usage of a quota changes with any node of its subtree.
+        if Quotas::is_stats_node(path) {
+            return self.last_zxid;
         }
         let nearest = path::ancestors(path).find_map(|ancestor| Some((ancestor, self.tree.get(ancestor)?)));
         let Some((ancestor, node)) = nearest else { return 0 };

@@ -414,8 +414,14 @@ impl ZnodeCoordinator {
     }
 
     fn read_context(&self, connection: ConnectionId) -> read::ReadContext<'_> {
-        let identities = &self.clients[&connection].identities;
-        read::ReadContext { tree: &self.tree, view: &self.view, quotas: &self.quotas, identities }
+        read::ReadContext {
+            tree: &self.tree,
+            view: &self.view,
+            quotas: &self.quotas,
+            identities: &self.clients[&connection].identities,
+            acl_zxid: self.acl_zxid,
+            last_zxid: self.last_zxid(),
+        }
     }
 
     fn read(&mut self, connection: ConnectionId, session: i64, xid: i32, request: &Request<'_>) {
@@ -502,10 +508,6 @@ impl ZnodeCoordinator {
             }
             _ => unreachable!("not a read request"),
         };
-        if depends_on > 0 {
-            // The result also depends on the last ACL change.
-            depends_on = depends_on.max(self.acl_zxid);
-        }
         let frame = response_frame(xid, self.zxid_for(connection, depends_on), &reply);
         self.respond_with_frame(connection, depends_on, frame, false);
         if let Some((path, kinds)) = watch {

@@ -214,6 +214,39 @@ fn quotas_track_their_subtree_and_hard_limits_are_enforced() {
     }
 }
 
+/// Asserts that another client's read gets no response until `change` is committed.
+fn assert_read_awaits_commit(server: &mut Server, change: &Request<'_>, read: &Request<'_>) {
+    let (writer, reader) = (server.connect(), server.connect());
+    server.auto_commit = false;
+    server.send(&writer, 1, change);
+    server.send(&reader, 1, read);
+    assert!(server.receive(&reader).is_none());
+    server.commit();
+    for client in [writer, reader] {
+        assert!(server.receive(&client).unwrap().1.is_ok());
+    }
+}
+
+#[test]
+fn the_acl_of_a_built_in_node_is_not_visible_before_it_is_committed() {
+    for path in ["/", "/zookeeper", "/zookeeper/quota"] {
+        let acl = vec![Acl { permissions: permission::READ, ..Acl::OPEN }];
+        let change = Request::SetAcl { path, acl, version: -1 };
+        assert_read_awaits_commit(&mut Server::new(), &change, &Request::GetAcl { path });
+    }
+}
+
+#[test]
+fn the_usage_of_a_quota_is_not_visible_before_it_is_committed() {
+    let mut server = Server::new();
+    let (client, stats) = (server.connect(), "/zookeeper/quota/a/zookeeper_stats");
+    for path in ["/a", "/zookeeper/quota/a", "/zookeeper/quota/a/zookeeper_limits", stats] {
+        server.create(&client, path, 0).unwrap();
+    }
+    let change = Request::Op(create("/a/1", b"", 0));
+    assert_read_awaits_commit(&mut server, &change, &Request::GetData { path: stats, watch: false });
+}
+
 #[test]
 fn quotas_count_the_earlier_operations_of_a_transaction() {
     let mut server =
