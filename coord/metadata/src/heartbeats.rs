@@ -55,9 +55,17 @@ impl BrokerSessions {
         }
     }
 
-    /// Records the directories that a broker reports as full.
-    pub fn set_full_disks(&mut self, broker: BrokerId, full: &[Uuid]) {
-        self.full_disks.set(broker, full);
+    /// Records the directories that a heartbeat reports as full, unless its broker epoch is stale.
+    pub fn set_full_disks(
+        &mut self,
+        image: &MetadataImage,
+        broker: BrokerId,
+        broker_epoch: i64,
+        full: &[Uuid],
+    ) {
+        if is_current_epoch(image, broker, broker_epoch) {
+            self.full_disks.set(broker, full);
+        }
     }
 
     /// Clears the full disks of brokers without contact for `session_ms`. Otherwise only a heartbeat would
@@ -101,7 +109,7 @@ impl BrokerSessions {
         broker_epoch: i64,
         now_ms: MonotonicMs,
     ) {
-        if image.broker(broker).is_some_and(|registered| registered.broker_epoch == broker_epoch) {
+        if is_current_epoch(image, broker, broker_epoch) {
             self.touch(broker, now_ms);
         }
     }
@@ -147,4 +155,8 @@ impl BrokerSessions {
         }
         exited
     }
+}
+
+fn is_current_epoch(image: &MetadataImage, broker: BrokerId, broker_epoch: i64) -> bool {
+    image.broker(broker).is_some_and(|registered| registered.broker_epoch == broker_epoch)
 }

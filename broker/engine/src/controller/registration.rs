@@ -296,7 +296,7 @@ impl<'a, H: ControllerHost> NodeRequest<'a, H> {
         } else {
             &[PRIMARY_DIRECTORY]
         };
-        self.handle_full_directories(full).await?;
+        self.handle_full_directories(request.broker_epoch, full).await?;
         let decided = self.controller.commit_with_view(move |view| broker_heartbeat(view, &heartbeat));
         let (outcome, index) = to_outcome(decided.await)?;
         let response = match outcome {
@@ -312,10 +312,15 @@ impl<'a, H: ControllerHost> NodeRequest<'a, H> {
     }
 
     /// Records the sender's full directories, and moves leadership away from their replicas where possible.
-    async fn handle_full_directories(&self, directories: &[Uuid]) -> Result<(), ControllerError> {
-        let full = self.controller.inspect(|_, sessions| {
-            sessions.set_full_disks(self.sender, directories);
-            (!directories.is_empty()).then(|| sessions.full_disks().clone())
+    async fn handle_full_directories(
+        &self,
+        broker_epoch: i64,
+        directories: &[Uuid],
+    ) -> Result<(), ControllerError> {
+        let full = self.controller.inspect(|image, sessions| {
+            sessions.set_full_disks(image, self.sender, broker_epoch, directories);
+            let full = sessions.full_disks();
+            full.brokers().contains(&self.sender).then(|| full.clone())
         });
         let Some(full) = full.flatten() else { return Ok(()) };
         let committed =

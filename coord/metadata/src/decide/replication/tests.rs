@@ -438,7 +438,7 @@ fn a_broker_that_stops_listening_expires_early_unless_it_sends_a_heartbeat() {
 fn a_broker_with_a_full_disk_loses_leadership_until_it_has_free_space() {
     let mut cluster = Cluster::new("2");
     let mut sessions = BrokerSessions::new(MonotonicMs(0));
-    sessions.set_full_disks(BROKERS[0], &[PRIMARY_DIRECTORY]);
+    sessions.set_full_disks(&cluster.image, BROKERS[0], cluster.epoch(BROKERS[0]), &[PRIMARY_DIRECTORY]);
     assert_eq!(cluster.run(|view| Ok(move_leaders_off_full_disks(view, sessions.full_disks()))), Ok(1));
     let state = cluster.state();
     assert_eq!((state.leader, state.leader_epoch), (BROKERS[1], LeaderEpoch(1)));
@@ -446,7 +446,7 @@ fn a_broker_with_a_full_disk_loses_leadership_until_it_has_free_space() {
     cluster.run(|view| Ok(balance_leaders(view, sessions.full_disks(), 10))).unwrap();
     assert_eq!(cluster.state().leader, BROKERS[1], "the preferred leader's disk is full");
 
-    sessions.set_full_disks(BROKERS[0], &[]);
+    sessions.set_full_disks(&cluster.image, BROKERS[0], cluster.epoch(BROKERS[0]), &[]);
     cluster.run(|view| Ok(balance_leaders(view, sessions.full_disks(), 10))).unwrap();
     assert_eq!(cluster.state().leader, BROKERS[0]);
 }
@@ -461,10 +461,25 @@ fn brokers_with_full_disks_do_not_hand_leadership_to_each_other() {
 }
 
 #[test]
+fn a_stale_heartbeat_neither_sets_nor_clears_a_full_disk() {
+    let cluster = Cluster::new("2");
+    let epoch = cluster.epoch(BROKERS[0]);
+    let mut sessions = BrokerSessions::new(MonotonicMs(0));
+    let mut is_full_after = |broker_epoch: i64, full: &[Uuid]| {
+        sessions.set_full_disks(&cluster.image, BROKERS[0], broker_epoch, full);
+        sessions.full_disks().brokers().contains(&BROKERS[0])
+    };
+    assert!(!is_full_after(epoch - 1, &[PRIMARY_DIRECTORY]));
+    assert!(is_full_after(epoch, &[PRIMARY_DIRECTORY]));
+    assert!(is_full_after(epoch - 1, &[]));
+}
+
+#[test]
 fn the_full_disk_of_a_broker_is_forgotten_when_its_session_expires() {
+    let cluster = Cluster::new("2");
     let mut sessions = BrokerSessions::new(MonotonicMs(0));
     sessions.touch(BROKERS[0], MonotonicMs(0));
-    sessions.set_full_disks(BROKERS[0], &[PRIMARY_DIRECTORY]);
+    sessions.set_full_disks(&cluster.image, BROKERS[0], cluster.epoch(BROKERS[0]), &[PRIMARY_DIRECTORY]);
     for (now_ms, full) in [(1_000, 1), (1_001, 0)] {
         sessions.expire_full_disks(1_000, MonotonicMs(now_ms));
         assert_eq!(sessions.full_disks().brokers().len(), full);
