@@ -369,6 +369,7 @@ impl Coordinator for GroupCoordinator {
     /// progress.
     fn on_append_rejected(&mut self, output: Output, code: ErrorCode, now: Now) -> Output {
         self.advance_clock(now);
+        self.on_streams_append_rejected(&output);
         let replies =
             output.replies.into_iter().map(|(token, reply)| (token, reply.into_error(code))).collect();
         let mut failure_output = Output { replies, ..Output::default() };
@@ -390,7 +391,6 @@ impl Coordinator for GroupCoordinator {
                 self.timers.schedule(timer, now.monotonic + CLEANUP_RETRY_BACKOFF_MS);
             }
         }
-        self.on_streams_append_rejected(&output.records);
         self.on_consumer_append_rejected(&output.records);
         failure_output
     }

@@ -12,7 +12,7 @@ use super::draft::Draft;
 use super::group::StreamsGroup;
 use super::member::{Member, MemberState};
 use super::records::group_id_of;
-use crate::api::Output;
+use crate::api::{GroupReply, Output};
 use crate::consumer::error::GroupError;
 use crate::coordinator::GroupCoordinator;
 use crate::group::Group;
@@ -148,8 +148,12 @@ impl GroupCoordinator {
 
     /// After a failed append, drops the timers and task offsets of members that were not stored and the
     /// transient state of empty or missing groups, and starts the missing timers of the remaining members.
-    pub(crate) fn on_streams_append_rejected(&mut self, records: &[GroupRecord<'static>]) {
-        for record in records {
+    /// An error response creates no internal topics, so an attempt that the output began is cancelled.
+    pub(crate) fn on_streams_append_rejected(&mut self, output: &Output) {
+        let began_topic_creation = output.replies.iter().any(
+            |(_, reply)| matches!(reply, GroupReply::StreamsGroupHeartbeat(_, topics) if !topics.is_empty()),
+        );
+        for record in &output.records {
             if let GroupRecord::StreamsGroupMemberMetadata(key, Some(_)) = record
                 && !self
                     .streams_group(&key.group_id)
@@ -158,9 +162,12 @@ impl GroupCoordinator {
                 self.clear_streams_member_state(&key.group_id, &key.member_id);
             }
         }
-        for group_id in records.iter().filter_map(group_id_of).collect::<BTreeSet<_>>() {
+        for group_id in output.records.iter().filter_map(group_id_of).collect::<BTreeSet<_>>() {
             if self.streams_group(group_id).is_ok_and(|group| !group.is_empty()) {
                 self.start_streams_timers(&group_id.into());
+                if began_topic_creation {
+                    self.streams.get_or_insert(group_id).next_creation_at = None;
+                }
             } else {
                 self.streams.remove(group_id);
             }

@@ -109,6 +109,22 @@ fn internal_topics_are_created_one_attempt_at_a_time_before_tasks_are_assigned()
 }
 
 #[test]
+fn a_failed_append_cancels_only_the_topic_creation_that_its_heartbeat_began() {
+    let (h, mut a) = (&mut harness(), Thread::new("a"));
+    h.set_topics(&[]);
+    a.heartbeat(h);
+    h.set_topics(&[("topic", 1)]);
+    // In the second round, the attempt from the first is still in flight.
+    for topic_count in [2, 0] {
+        h.append_error = Some(ErrorCode::NOT_COORDINATOR);
+        assert_eq!(h.heartbeat_error(&Thread::new("b").request()), ErrorCode::NOT_COORDINATOR);
+        h.append_error = None;
+        let (response, topics) = h.send_heartbeat(1, &a.request());
+        assert_eq!((response.error_code, topics.len()), (0, topic_count));
+    }
+}
+
+#[test]
 fn a_shutdown_request_lasts_until_the_group_is_empty() {
     let h = &mut harness();
     let [a, mut b] = stable_group(h, ["a", "b"]);
