@@ -1,5 +1,5 @@
 //! Prints a descriptor as `.proto` text. Records identify their message by its index, so messages keep their
-//! order. Map entries and groups are printed with their fields, and may move if the fields are sorted.
+//! order. Map entries and groups are printed with their fields, which are sorted only if no group moves.
 
 use std::collections::{BTreeSet, VecDeque};
 
@@ -155,10 +155,6 @@ impl Printer<'_> {
         let lines = reserved.chain(names).chain(extendable).collect();
         self.section(lines);
 
-        let mut fields: Vec<FieldDescriptor> = message.fields().collect();
-        if self.form == Form::Written {
-            fields.sort_by_key(|field| field.path().last().copied());
-        }
         // Maps and groups declare nested messages, which take positions among the others.
         let mut nested: VecDeque<MessageDescriptor> = message.child_messages().collect();
         // Confluent's text has all fields before the nested messages, so the positions of maps get lost.
@@ -166,6 +162,15 @@ impl Printer<'_> {
         let maps: Vec<_> =
             nested.iter().filter(|child| self.is_implied_by_map(child)).cloned().map(Kind::Message).collect();
         let declares = |field: &&FieldDescriptor| maps.contains(&field.kind()) || field.is_group();
+        let group_positions = |fields: &[FieldDescriptor]| -> Vec<Option<u32>> {
+            fields.iter().filter(declares).map(|field| field.is_group().then(|| field.number())).collect()
+        };
+        let by_number: Vec<FieldDescriptor> = message.fields().collect();
+        let mut fields = by_number.clone();
+        fields.sort_by_key(|field| field.path().last().copied());
+        if self.form != Form::Written && group_positions(&by_number) == group_positions(&fields) {
+            fields = by_number;
+        }
         let implicit: Vec<_> =
             fields.iter().filter(declares).filter_map(|field| field.kind().as_message().cloned()).collect();
         let extensions = self.ordered(message.child_extensions(), ExtensionDescriptor::name);
@@ -184,6 +189,8 @@ impl Printer<'_> {
                     &field.options(),
                 ),
                 Some(oneof) if printed.contains(&oneof) => {}
+                // A oneof is printed at its first group, after the messages that precede that group.
+                Some(oneof) if !field.is_group() && oneof.fields().any(|member| member.is_group()) => {}
                 Some(oneof) => {
                     self.oneof(&oneof, &fields);
                     printed.push(oneof);

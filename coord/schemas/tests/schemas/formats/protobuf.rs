@@ -183,6 +183,23 @@ fn a_group_in_an_extension_keeps_its_position() {
 }
 
 #[test]
+fn groups_and_their_siblings_keep_their_positions() {
+    for body in [
+        "optional group B = 2 {} optional group A = 1 {}",
+        "map<bool, bool> m = 2; optional group A = 1 {}",
+        "message A {} oneof o { bool x = 1; group B = 2 {} }",
+        "optional group A = 2 {} oneof o { bool x = 1; group B = 3 {} }",
+    ] {
+        let written = parse(Protobuf, &format!("message M {{ {body} }}"));
+        let payload = written.encode(b"{}", Some("M.A")).unwrap();
+        for normalize in [false, true] {
+            let text = written.text(normalize).unwrap();
+            assert_eq!(parse(Protobuf, &text).encode(b"{}", Some("M.A")).unwrap(), payload, "{text}");
+        }
+    }
+}
+
+#[test]
 fn a_message_after_a_map_is_never_mistaken_for_another() {
     let with = |map: &str| {
         parse(

@@ -108,6 +108,7 @@ fn a_reordering_that_changes_the_meaning_of_records_changes_the_identity() {
         "repeated MEntry m = 1; message MEntry { option map_entry = true; optional bool key = 1; optional bool value = 2; }",
     );
     let (a, b) = ("message A {}", "message B {}");
+    let (g, h) = ("optional group G = 1 {}", "optional group H = 2 {}");
     let aliases =
         |first, second| format!("enum E {{ option allow_alias = true; {first} = 1; {second} = 1; }}");
     for (one, other, parts) in [
@@ -118,6 +119,7 @@ fn a_reordering_that_changes_the_meaning_of_records_changes_the_identity() {
         ("enum E { A = 1; B = 2; }".to_owned(), "enum E { B = 2; A = 1; }".to_owned(), 1),
         (aliases("A", "B"), aliases("B", "A"), 0),
         (format!("{a} {b}"), format!("{b} {a}"), 0),
+        (format!("{g} {h}"), format!("{h} {g}"), 0),
     ] {
         let texts = [one, other].map(|body| format!("message M {{ {body} }}"));
         assert_eq!(shared_parts(Format::Protobuf, [&texts[0], &texts[1]]), parts, "{texts:?}");
