@@ -487,14 +487,24 @@ impl Outbox {
         let mut replica = hosted.replica.borrow_mut();
         let is_still_leader =
             matches!(replica.role(), Role::Leader { .. }) && replica.leader_epoch() == append.leader_epoch;
+        if !is_still_leader {
+            return NextAction::Idle;
+        }
         let first = read.slices.first().and_then(|slice| records::iter_batches(slice).next()?.ok());
         // The read returns the whole batch that contains `from`, even if it starts earlier. Replicas must
         // agree on batch boundaries.
         let is_aligned = first.is_none_or(|first| Offset(first.base_offset()) >= from);
-        if !is_still_leader || !is_aligned {
+        let batches = if is_aligned {
+            replica.on_sent(self.follower, read.next_offset.max(from));
+            read.slices
+        } else if next.is_probe && from > append.log_start_offset {
+            // The follower's log has diverged within a gap. An empty probe makes it truncate to its last
+            // batch. At the log start offset, it could instead restart its log inside this batch.
+            Few::new()
+        } else {
+            replica.on_send_failed(self.follower);
             return NextAction::Idle;
-        }
-        replica.on_sent(self.follower, read.next_offset.max(from));
-        NextAction::Send(OutgoingAppend { append, consumer_start_offset, batches: read.slices, seed })
+        };
+        NextAction::Send(OutgoingAppend { append, consumer_start_offset, batches, seed })
     }
 }

@@ -187,3 +187,36 @@ fn a_follower_recovers_the_last_common_records_that_it_has_compacted() {
     assert_eq!(iter_batches(&follower).count(), COMMON_END as usize);
     assert!(follower == leader);
 }
+
+#[test]
+fn a_follower_whose_gap_ends_inside_a_batch_of_the_new_leader_catches_up() {
+    let mut cluster = Cluster::new(1, "1");
+    append_batches(&mut cluster, 0, COMMON_END, 1);
+    cluster.settle();
+    // Only node 0 has this batch.
+    append_batches(&mut cluster, 0, 1, 7);
+    cluster.crash(2, Survival::Everything, 1);
+    cluster.crash(0, Survival::Everything, 1);
+
+    // The first records of the next epoch are a gap, as after an accepted loss.
+    let base_offset = i64::from(COMMON_END) + 3;
+    let mut builder =
+        BatchBuilder::new(BatchOptions { base_offset, partition_leader_epoch: 1, ..BatchOptions::default() });
+    builder.append(NOW_MS, None, Some(b"value"), &[]);
+    let bytes = builder.build().unwrap().to_vec();
+    let after_gap = iter_batches(&bytes).next().unwrap().unwrap().checked().unwrap();
+    let id = cluster.id(0);
+    let process = cluster.nodes[FOLLOWER].process.as_mut().unwrap();
+    let store = &process.host.store;
+    store.partition(&id).unwrap().append_replica(&after_gap, WallClockMs(NOW_MS)).map(drop).unwrap();
+    process.pool.run_until(store.flush()).unwrap();
+    cluster.crash(FOLLOWER, Survival::Everything, 1);
+
+    cluster.start(0);
+    cluster.replay(elect_partition_leader(cluster.view(), id, ElectionType::Unclean).unwrap().records);
+    cluster.publish();
+    cluster.settle();
+    let (follower, leader) = (cluster.content(FOLLOWER, 0), cluster.content(0, 0));
+    assert_eq!(iter_batches(&leader).count(), COMMON_END as usize + 1);
+    assert!(follower == leader);
+}
