@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::rc::Rc;
 use std::time::Duration;
 
+use coord::metadata::MetadataImage;
 use coord::metadata::balance::{DiskBudget, PartitionPlacement, Plan, Racks};
 use coord::metadata::decide::{
     Move, cancel_moves, is_settled, placement, racks, replace_replicas, start_moves,
@@ -23,12 +24,14 @@ const TICK: Duration = Duration::from_secs(1);
 /// The number of planner steps between yields to the shard's other tasks.
 const STEPS_PER_YIELD: usize = 8;
 const PLANNING_PAUSE: Duration = Duration::from_millis(1);
+/// The epoch of a broker that was unregistered before this controller observed it.
+const UNKNOWN_BROKER_EPOCH: i64 = -1;
 
 /// The rebalancing state of the active controller, which is reset in each term.
 #[derive(Default)]
 struct Balancer {
-    /// The time at which each broker was first observed as fenced, by broker id and epoch.
-    fenced_since: BTreeMap<(BrokerId, i64), MonotonicMs>,
+    /// The time at which each broker was first observed to be down, by broker id and epoch.
+    down_since: BTreeMap<(BrokerId, i64), MonotonicMs>,
     usage: Option<(PartitionSizes, DiskBudget)>,
     planned: VecDeque<Move>,
     next_plan_ms: MonotonicMs,
@@ -50,6 +53,24 @@ pub(super) async fn run<H: ControllerHost>(shard: Rc<H>, settings: AutoRebalance
 }
 
 impl Balancer {
+    /// Updates `down_since`. A broker is down if it is fenced, or is unregistered but still has replicas.
+    fn track_down_brokers(&mut self, image: &MetadataImage, now_ms: MonotonicMs) {
+        let is_unregistered = |id: BrokerId| image.broker(id).is_none();
+        let mut epochs: BTreeMap<BrokerId, i64> =
+            self.down_since.keys().copied().filter(|(id, _)| is_unregistered(*id)).collect();
+        // Visiting every partition is expensive, so it waits until a plan is due.
+        if now_ms >= self.next_plan_ms {
+            let partitions = image.topics().flat_map(|topic| &topic.partitions);
+            let replicas = partitions.flat_map(|partition| partition.replicas.iter().copied());
+            let with_epoch = |id: BrokerId| (id, epochs.get(&id).copied().unwrap_or(UNKNOWN_BROKER_EPOCH));
+            epochs = replicas.filter(|id| is_unregistered(*id)).map(with_epoch).collect();
+        }
+        let fenced = image.brokers().filter(|broker| broker.fenced);
+        epochs.extend(fenced.map(|broker| (broker.id, broker.broker_epoch)));
+        let since = |key| (key, self.down_since.get(&key).copied().unwrap_or(now_ms));
+        self.down_since = epochs.into_iter().map(since).collect();
+    }
+
     /// Plans and starts moves. Returns `None` if the node is not the active controller or cannot plan yet.
     async fn tick<H: ControllerHost>(
         &mut self,
@@ -57,19 +78,13 @@ impl Balancer {
         controller: &Controller<H>,
         settings: AutoRebalance,
     ) -> Option<()> {
-        let (fenced, full_brokers): (Vec<_>, BTreeSet<BrokerId>) =
-            controller.inspect(|image, sessions| {
-                let fenced = image.brokers().filter(|broker| broker.fenced);
-                (
-                    fenced.map(|broker| (broker.id, broker.broker_epoch)).collect(),
-                    sessions.full_disks().brokers(),
-                )
-            })?;
         let now_ms = shard.now_ms();
-        let since = |key| (key, self.fenced_since.get(&key).copied().unwrap_or(now_ms));
-        self.fenced_since = fenced.into_iter().map(since).collect();
+        let full_brokers: BTreeSet<BrokerId> = controller.inspect(|image, sessions| {
+            self.track_down_brokers(image, now_ms);
+            sessions.full_disks().brokers()
+        })?;
         let dead =
-            self.fenced_since.iter().filter(|(_, since)| now_ms - **since >= millis(settings.replace_after));
+            self.down_since.iter().filter(|(_, since)| now_ms - **since >= millis(settings.replace_after));
         let dead: BTreeSet<BrokerId> = dead.map(|((id, _), _)| *id).collect();
         if !(full_brokers.is_empty() && dead.is_empty())
             && let (partitions @ 1.., _) =
@@ -124,9 +139,9 @@ impl Balancer {
                 );
             }
         }
-        // Do not rebalance while a broker is full, or is fenced but not yet dead: it may only be restarting,
+        // Do not rebalance while a broker is full, or is down but not yet dead: it may only be restarting,
         // and should keep its replicas.
-        if dead.len() < self.fenced_since.len() || !full_brokers.is_empty() {
+        if dead.len() < self.down_since.len() || !full_brokers.is_empty() {
             self.planned.clear();
             return None;
         }
@@ -163,4 +178,78 @@ async fn plan(
         broker_log::info!(partitions = moves.len(), "rebalancing replicas");
     }
     moves
+}
+
+#[cfg(test)]
+mod tests {
+    use coord::metadata::DecideContext;
+    use coord::metadata::decide::{
+        CreateTopicsOptions, NewTopic, RegisterBroker, TieringRules, create_topics, register_broker,
+        set_fencing, unregister_broker,
+    };
+
+    use super::*;
+
+    const WITH_REPLICA: BrokerId = BrokerId(1);
+    const WITHOUT_REPLICA: BrokerId = BrokerId(2);
+
+    fn image_with_fenced_brokers() -> MetadataImage {
+        let mut image = MetadataImage::new();
+        for id in [WITH_REPLICA, WITHOUT_REPLICA] {
+            let command = RegisterBroker {
+                id,
+                incarnation_id: uuid::Uuid::from_u128(1),
+                rack: None,
+                endpoints: Vec::new(),
+                fenced: false,
+                shards: 1,
+                log_dirs: Default::default(),
+            };
+            let records = register_broker(&image, command, true).unwrap().records;
+            image.replay_all(&records).unwrap();
+        }
+        let topic = NewTopic {
+            name: "orders".to_owned(),
+            num_partitions: -1,
+            replication_factor: -1,
+            assignments: vec![(0, vec![WITH_REPLICA])],
+            configs: Vec::new(),
+        };
+        let options = CreateTopicsOptions {
+            tiering: TieringRules::ALLOWED,
+            validate_only: false,
+            default_partitions: 1,
+            default_replication_factor: 1,
+        };
+        let mut random = || 1u64 << 40;
+        let mut context = DecideContext { random: &mut random };
+        let records = create_topics(&image, &[topic], options, &mut context).unwrap().records;
+        image.replay_all(&records).unwrap();
+        for id in [WITH_REPLICA, WITHOUT_REPLICA] {
+            let epoch = image.broker(id).unwrap().broker_epoch;
+            let records = set_fencing(&image, id, epoch, true).unwrap().records;
+            image.replay_all(&records).unwrap();
+        }
+        image
+    }
+
+    fn down_since(balancer: &mut Balancer, image: &MetadataImage, now_ms: i64) -> Vec<(BrokerId, i64)> {
+        balancer.track_down_brokers(image, MonotonicMs(now_ms));
+        balancer.down_since.iter().map(|((id, _), since_ms)| (*id, since_ms.0)).collect()
+    }
+
+    #[test]
+    fn an_unregistered_broker_is_down_for_as_long_as_it_has_replicas() {
+        let mut image = image_with_fenced_brokers();
+        let mut balancer = Balancer { next_plan_ms: MonotonicMs(30), ..Balancer::default() };
+        let both = [(WITH_REPLICA, 10), (WITHOUT_REPLICA, 10)];
+        assert_eq!(down_since(&mut balancer, &image, 10), both);
+        for id in [WITH_REPLICA, WITHOUT_REPLICA] {
+            let records = unregister_broker(&image, id).unwrap().records;
+            image.replay_all(&records).unwrap();
+        }
+        assert_eq!(down_since(&mut balancer, &image, 20), both, "no plan is due");
+        assert_eq!(down_since(&mut balancer, &image, 30), [(WITH_REPLICA, 10)]);
+        assert_eq!(down_since(&mut Balancer::default(), &image, 40), [(WITH_REPLICA, 40)], "a new term");
+    }
 }
