@@ -20,6 +20,7 @@ pub enum Heartbeat {
     /// The assignment has not changed.
     Unchanged,
     /// A new assignment. Stop consuming all other partitions, commit them, then call [`Member::set_owned`].
+    /// It omits topics that are not in the metadata yet, and every heartbeat repeats it until they are.
     Assigned(BTreeSet<TopicPartition>),
     /// The member was fenced and lost its partitions. The next heartbeat rejoins the group.
     Lost,
@@ -37,7 +38,7 @@ pub struct Member {
     /// Whether `owned` has changed since the last heartbeat.
     owned_changed: bool,
     topic_ids: BTreeMap<String, Uuid>,
-    /// The coordinator sends an assignment only once, so it is kept until the topic id lookup succeeds.
+    /// The coordinator sends an assignment only once, so it is kept until all its topic ids are known.
     unresolved_assignment: Option<Vec<(Uuid, Vec<i32>)>>,
     /// On the transport's clock.
     next_heartbeat: Duration,
@@ -121,8 +122,10 @@ impl Member {
             self.unresolved_assignment = assignment;
         }
         let Some(assignment) = self.unresolved_assignment.clone() else { return Ok(Heartbeat::Unchanged) };
-        let partitions = self.resolve_topic_ids(client, assignment).await?;
-        self.unresolved_assignment = None;
+        let partitions = self.resolve_topic_ids(client, &assignment).await?;
+        if self.knows_topic_ids(&assignment) {
+            self.unresolved_assignment = None;
+        }
         Ok(Heartbeat::Assigned(partitions))
     }
 
@@ -156,21 +159,26 @@ impl Member {
         topics.collect()
     }
 
-    /// Omits topic ids that are still unknown after a metadata refresh, such as those of deleted topics.
+    fn knows_topic_ids(&self, assignment: &[(Uuid, Vec<i32>)]) -> bool {
+        assignment.iter().all(|(id, _)| self.topic_ids.values().any(|known| known == id))
+    }
+
+    /// Omits topic ids that are still unknown after a metadata refresh. Their topics were deleted, or the
+    /// broker's metadata is behind the coordinator's.
     async fn resolve_topic_ids(
         &mut self,
         client: &Client<impl Transport>,
-        assignment: Vec<(Uuid, Vec<i32>)>,
+        assignment: &[(Uuid, Vec<i32>)],
     ) -> Result<BTreeSet<TopicPartition>, ClientError> {
-        if assignment.iter().any(|(id, _)| !self.topic_ids.values().any(|known| known == id)) {
+        if !self.knows_topic_ids(assignment) {
             let names: Vec<&str> = self.topics.iter().map(String::as_str).collect();
             let topics = client.topics_named(&names).await?;
             self.topic_ids = topics.into_iter().map(|(name, topic)| (name, topic.id)).collect();
         }
         let mut partitions = BTreeSet::new();
         for (id, indexes) in assignment {
-            if let Some((name, _)) = self.topic_ids.iter().find(|(_, known)| **known == id) {
-                partitions.extend(indexes.into_iter().map(|index| TopicPartition::new(name, index)));
+            if let Some((name, _)) = self.topic_ids.iter().find(|(_, known)| *known == id) {
+                partitions.extend(indexes.iter().map(|index| TopicPartition::new(name, *index)));
             }
         }
         Ok(partitions)

@@ -143,8 +143,8 @@ fn an_error_after_joining_is_reported_as_a_failed_heartbeat() {
     assert!(error.starts_with("sending a heartbeat to group 'g'"), "{error}");
 }
 
-#[test]
-fn an_assignment_survives_a_failed_lookup_of_its_topic_ids() {
+/// A cluster whose coordinator assigns partition 0 of `t` only in its response to the join.
+fn cluster_that_assigns_once() -> Cluster {
     let cluster = Cluster::new(&[1]);
     cluster.topic_id.set(uuid::Uuid::from_u128(7));
     cluster.on(ApiKey::ConsumerGroupHeartbeat, |cluster, call| {
@@ -155,6 +155,26 @@ fn an_assignment_survives_a_failed_lookup_of_its_topic_ids() {
             is_joining.then(|| Assignment { topic_partitions: vec![topic], ..Default::default() });
         call.reply(&ConsumerGroupHeartbeatResponse { member_epoch: 4, assignment, ..Default::default() })
     });
+    cluster
+}
+
+#[test]
+fn an_assigned_topic_is_reported_once_it_appears_in_the_metadata() {
+    let cluster = cluster_that_assigns_once();
+    let client = cluster.client();
+    let mut member = Member::new("g", vec!["t".to_owned()], TIMEOUT);
+    let leaders = cluster.leaders.take();
+    assert_eq!(run(member.heartbeat(&client)).expect("joined"), Heartbeat::Assigned([].into()));
+
+    *cluster.leaders.borrow_mut() = leaders;
+    for expected in [Heartbeat::Assigned([TopicPartition::new("t", 0)].into()), Heartbeat::Unchanged] {
+        assert_eq!(run(member.heartbeat(&client)).expect("a response"), expected);
+    }
+}
+
+#[test]
+fn an_assignment_survives_a_failed_lookup_of_its_topic_ids() {
+    let cluster = cluster_that_assigns_once();
     let client = cluster.client();
     let mut member = Member::new("g", vec!["t".to_owned()], TIMEOUT);
     cluster.on(ApiKey::Metadata, |_, _| Reply::Disconnect);
