@@ -29,7 +29,7 @@ use crate::clock::{Clock, unix_ms};
 use crate::error::BenchError;
 use crate::executor;
 use crate::load::{TargetArgs, WithLimitsArgs, measure_and_report};
-use crate::report::{CONSUMER_LAG, OutputArgs, ProgressLine, Report};
+use crate::report::{CONSUMER_LAG, MeasuredTime, OutputArgs, ProgressLine, Report};
 use crate::runner::{IntervalSender, Runner, Worker};
 use crate::stats::{Collector, INTERVAL_NS};
 use crate::units;
@@ -305,9 +305,8 @@ pub(crate) fn consumer_report(
     warmup_ns: u64,
     latency: bool,
 ) -> Report {
-    let measured_ns = end_ns.saturating_sub(warmup_ns).max(1);
-    let mut report =
-        Report::new("consume", started_unix_ms, collector, measured_ns as f64 / INTERVAL_NS as f64, latency);
+    let time = MeasuredTime::between(warmup_ns, end_ns);
+    let mut report = Report::new("consume", started_unix_ms, collector, time, latency);
     if summary.unstamped > 0 {
         report.remarks.push(format!(
             "{} records were not written by 'bench produce' and are excluded from verification and latency",

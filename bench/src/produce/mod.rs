@@ -41,7 +41,9 @@ use crate::error::BenchError;
 use crate::executor;
 use crate::load::{TargetArgs, WithLimitsArgs, measure_and_report};
 use crate::payload::{FillerKind, SizeDistribution};
-use crate::report::{CONSUMER_LAG, Latency, OutputArgs, ProgressLine, Report, TransactionReport};
+use crate::report::{
+    CONSUMER_LAG, Latency, MeasuredTime, OutputArgs, ProgressLine, Report, TransactionReport,
+};
 use crate::runner::{RunOutcome, Runner};
 use crate::stats::INTERVAL_NS;
 use crate::units::{self, Rate};
@@ -247,11 +249,9 @@ fn measure(args: &ProduceArgs) -> Result<Report, BenchError> {
     let warmup_ns = args.warmup_seconds() * INTERVAL_NS;
     let overlap_ns = producers.iter().map(|summary| summary.warmup_overlap_ns).sum::<u64>()
         / producers.len().max(1) as u64;
-    let measured_ns = overlap_ns + last_completion_ns.max(end_ns).saturating_sub(warmup_ns).max(1);
-    let collector = &collectors[PRODUCER_ROLE];
-    let mut report =
-        Report::new("produce", started_unix_ms, collector, measured_ns as f64 / INTERVAL_NS as f64, true);
-    report.drain_seconds = (report.drain_seconds - overlap_ns as f64 / INTERVAL_NS as f64).max(0.0);
+    let time =
+        MeasuredTime::between(warmup_ns, last_completion_ns.max(end_ns)).with_warmup_overlap(overlap_ns);
+    let mut report = Report::new("produce", started_unix_ms, &collectors[PRODUCER_ROLE], time, true);
     report.cpu = Some(cpu.with_unit_costs(report.records, report.payload_bytes));
     report.settings = args.settings();
     report.settings.extend(connection_settings);

@@ -17,7 +17,7 @@ use crate::consume::Verification;
 use crate::cpu::CpuCosts;
 use crate::error::BenchError;
 use crate::limits::Limits;
-use crate::stats::{Collector, Point};
+use crate::stats::{Collector, INTERVAL_NS, Point};
 use crate::{terminal, units};
 
 pub(crate) use hgrm::write_hgrm;
@@ -131,6 +131,26 @@ pub(crate) struct LimitRatio {
     pub share: f64,
 }
 
+/// The time that a report covers.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct MeasuredTime {
+    /// From the end of the warm-up to the end of the run. Never 0.
+    after_warmup_ns: u64,
+    /// The time that the counted requests spent in the warm-up.
+    warmup_overlap_ns: u64,
+}
+
+impl MeasuredTime {
+    /// The time between the end of the warm-up and the end of the run.
+    pub(crate) fn between(warmup_ns: u64, end_ns: u64) -> MeasuredTime {
+        MeasuredTime { after_warmup_ns: end_ns.saturating_sub(warmup_ns).max(1), warmup_overlap_ns: 0 }
+    }
+
+    pub(crate) fn with_warmup_overlap(self, warmup_overlap_ns: u64) -> MeasuredTime {
+        MeasuredTime { warmup_overlap_ns, ..self }
+    }
+}
+
 /// The result of one run.
 #[derive(Debug, Serialize)]
 pub(crate) struct Report {
@@ -210,20 +230,23 @@ pub(crate) struct Report {
 }
 
 impl Report {
-    /// Builds a report from the totals that `collector` gathered in the measured `seconds`. The caller adds
+    /// Builds a report from the totals that `collector` gathered in the measured `time`. The caller adds
     /// remarks and limits.
     pub(crate) fn new(
         command: &'static str,
         started_unix_ms: u64,
         collector: &Collector,
-        seconds: f64,
+        time: MeasuredTime,
         with_latency: bool,
     ) -> Report {
         let total = collector.total();
-        let per_second = |value: u64| if seconds > 0.0 { value as f64 / seconds } else { 0.0 };
+        let to_seconds = |ns: u64| ns as f64 / INTERVAL_NS as f64;
+        let seconds = to_seconds(time.warmup_overlap_ns + time.after_warmup_ns);
+        let per_second = |value: u64| value as f64 / seconds;
         let (drain_points, points): (Vec<Point>, _) =
             collector.points().iter().partition(|point| point.is_drain);
         let scheduled_seconds: f64 = collector.measured().map(|point| point.seconds).sum();
+        let unscheduled_seconds = (to_seconds(time.after_warmup_ns) - scheduled_seconds).max(0.0);
         Report {
             command,
             unit: "records",
@@ -231,7 +254,7 @@ impl Report {
             started_unix_ms,
             settings: BTreeMap::new(),
             seconds,
-            drain_seconds: if drain_points.is_empty() { 0.0 } else { (seconds - scheduled_seconds).max(0.0) },
+            drain_seconds: if drain_points.is_empty() { 0.0 } else { unscheduled_seconds },
             target_rate: None,
             sustained: None,
             records: total.records,
@@ -523,7 +546,8 @@ pub(crate) mod tests {
             interval.count_error("NOT_LEADER_OR_FOLLOWER", second);
             collector.deliver(interval);
         }
-        let mut report = Report::new("produce", 1_700_000_000_000, &collector, 4.0, true);
+        let time = MeasuredTime::between(INTERVAL_NS, 5 * INTERVAL_NS);
+        let mut report = Report::new("produce", 1_700_000_000_000, &collector, time, true);
         report.target_rate = Some(1000.0);
         report.settings.insert("topic", "a <topic> & more".to_owned());
         report
@@ -531,6 +555,10 @@ pub(crate) mod tests {
 
     /// A server that completes 300 records per second, in a schedule of 1.5 s and a drain of 1.01 s.
     pub(crate) fn drained() -> Report {
+        drained_with_warmup_overlap(0)
+    }
+
+    fn drained_with_warmup_overlap(overlap_ns: u64) -> Report {
         let mut collector = Collector::new(1, 0);
         let intervals = [(0, 1000, 300), (1000, 500, 150), (1500, 1000, 300), (2500, 10, 100)];
         for (second, (start_ms, duration_ms, records)) in (0..).zip(intervals) {
@@ -538,7 +566,14 @@ pub(crate) mod tests {
             let is_drain = start_ms >= 1500;
             collector.deliver(Interval { start_ns, duration_ns, is_drain, records, ..Interval::new(second) });
         }
-        Report::new("produce", 0, &collector, 2.51, true)
+        let time = MeasuredTime::between(0, 2_510_000_000).with_warmup_overlap(overlap_ns);
+        Report::new("produce", 0, &collector, time, true)
+    }
+
+    #[test]
+    fn the_warmup_overlap_is_measured_but_is_not_part_of_the_drain() {
+        let report = drained_with_warmup_overlap(490_000_000);
+        assert_eq!((report.seconds, report.drain_seconds), (3.0, drained().drain_seconds));
     }
 
     #[test]

@@ -166,7 +166,8 @@ fn cpu_text(cost: &CpuCost, records: u64, unit: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::stats::Collector;
+    use crate::report::MeasuredTime;
+    use crate::stats::{Collector, INTERVAL_NS};
 
     #[test]
     fn the_table_shows_rate_latency_backlog_and_errors() {
@@ -179,7 +180,8 @@ mod tests {
 
     #[test]
     fn a_run_without_records_shows_no_latency_and_no_cost_per_record() {
-        let report = Report::new("produce", 0, &Collector::new(1, 1), 4.0, true);
+        let time = MeasuredTime::between(INTERVAL_NS, 5 * INTERVAL_NS);
+        let report = Report::new("produce", 0, &Collector::new(1, 1), time, true);
         let text = render(&report);
         assert!(text.contains("0 in 4.0 s") && !text.contains("p50"), "{text}");
         let cost = CpuCost {
