@@ -173,7 +173,6 @@ struct Cluster {
     now_ms: Rc<Cell<i64>>,
     /// The current link number for each leader and follower. Replies on other links are lost.
     links: BTreeMap<(BrokerId, BrokerId), u64>,
-    catch_up_bytes_per_second: u64,
     sizes: FrameSizes,
     /// Runs tasks one step at a time, which simulates slow disks and lets crashes interrupt operations.
     is_slow: bool,
@@ -209,7 +208,6 @@ impl Cluster {
             topic_id: Uuid::nil(),
             now_ms: Rc::default(),
             links: BTreeMap::new(),
-            catch_up_bytes_per_second: 0,
             sizes,
             is_slow: false,
             adding_compacted: None,
@@ -317,7 +315,7 @@ impl Cluster {
         }
         let host = Rc::new(TestHost {
             store,
-            replicas: Replicas::new(super::RateLimiter::new(self.catch_up_bytes_per_second), self.sizes),
+            replicas: Replicas::new(super::RateLimiter::default(), self.sizes),
             now_ms: self.now_ms.clone(),
             spawner: pool.spawner(),
             sleepers: RefCell::default(),
@@ -701,10 +699,6 @@ fn batches_are_committed_and_replicated_to_all_nodes() {
 #[test]
 fn a_restarted_follower_catches_up_from_segments() {
     let mut cluster = Cluster::new(2, "1");
-    cluster.catch_up_bytes_per_second = 100_000;
-    // The rate applies only to processes that start after this point.
-    cluster.crash(0, Survival::Everything, 1);
-    cluster.settle();
     cluster.crash(2, Survival::Nothing, 1);
     let mut producers = [Producer::default(), Producer::default()];
     for round in 0..300 {
@@ -733,6 +727,36 @@ fn a_restarted_follower_catches_up_from_segments() {
         .map(|node| node.process.as_ref().unwrap().host.store.stats().cold_reads)
         .sum();
     assert!(cold_reads > 0, "the follower must be served from segments");
+}
+
+#[test]
+fn reads_from_segments_keep_to_the_catch_up_rate() {
+    const RATE: u64 = 20_000;
+    const READ_BYTES: u64 = 4_000;
+    let sizes = FrameSizes { partition_bytes: READ_BYTES as usize, ..FrameSizes::default() };
+    let mut cluster = Cluster::with_sizes(9, "1", sizes);
+    cluster.crash(2, Survival::Everything, 1);
+    cluster.crash(1, Survival::Everything, 1);
+    let leader = cluster.nodes[0].process.as_ref().unwrap().host.clone();
+    // The log is three times the size of the cache.
+    for sequence in 0..300 {
+        drop(cluster.append(0, 0, &batch(1, sequence, 1000)).unwrap());
+        cluster.advance_time(1);
+        if sequence % 10 == 9 {
+            cluster.nodes[0].process.as_mut().unwrap().pool.run_until(leader.store.flush()).unwrap();
+        }
+    }
+    leader.replicas.catch_up_limiter.set_rate(RATE);
+    cluster.start(2);
+    // One second of simulated time.
+    for _ in 0..50 {
+        cluster.transfer_frame(0, 2, false);
+        cluster.apply_actions(false);
+        cluster.advance_time(20);
+    }
+    // The slack covers the burst, the probe and one read beyond the rate.
+    let sent = leader.replicas.counters.bytes_out.get();
+    assert!((RATE / 2..=RATE + RATE / 10 + 2 * READ_BYTES).contains(&sent), "{sent} bytes");
 }
 
 #[test]
