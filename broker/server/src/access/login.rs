@@ -223,11 +223,6 @@ pub(crate) fn is_user_deleted(shard: &Shard, connection: &Connection) -> bool {
     is_scram_user && shard.image().security().credentials.for_user(session.principal.name()).next().is_none()
 }
 
-/// Whether the next frame is a raw SASL message without a request header, as after SaslHandshake v0.
-pub fn awaits_raw_message(connection: &Connection) -> bool {
-    connection.auth_state.borrow().exchange.as_ref().is_some_and(|exchange| exchange.is_raw)
-}
-
 /// Processes the next client message of a SASL exchange.
 ///
 /// # Errors

@@ -43,7 +43,7 @@ fn route(
     connection: &Rc<Connection>,
     frame: Bytes,
 ) -> Result<LocalBoxFuture<'static, DispatchOutcome>, FatalRequestError> {
-    if login::awaits_raw_message(connection) {
+    if connection.auth_state.borrow().awaits_raw_message() {
         return Ok(
             sasl_authenticate::handle_raw(Rc::clone(shard), Rc::clone(connection), frame).boxed_local()
         );

@@ -25,6 +25,11 @@ pub struct AuthState {
 }
 
 impl AuthState {
+    /// Whether the next frame is a raw SASL message without a request header, as after SaslHandshake v0.
+    pub fn awaits_raw_message(&self) -> bool {
+        self.exchange.as_ref().is_some_and(|exchange| exchange.is_raw)
+    }
+
     /// Records the certificate of a TLS handshake.
     ///
     /// # Errors

@@ -7,6 +7,7 @@ use std::time::Instant;
 use broker_transport::net::{LENGTH_BYTES, socket};
 use bytes::Bytes;
 use futures::AsyncRead;
+use protocol::ApiKey;
 
 use super::{CloseReason, Driver, Request, RequestState};
 use crate::net::frames::{FRAME_BYTES_MIN, FrameLengths, Input, Step};
@@ -16,9 +17,6 @@ use crate::net::shared_buffers::{RECEIVE_BUFFER_BYTES, SharedBuffer};
 /// `SHORT_RECEIVE_BYTES`, so that little is copied if the next frame is large too. Does not apply with TLS.
 const LARGE_FRAME_BYTES: usize = 32 * 1024;
 const SHORT_RECEIVE_BYTES: usize = 4096;
-
-/// The size of the shortest SASL PLAIN message.
-const SASL_FRAME_BYTES_MIN: usize = 4;
 
 /// The result of one read attempt.
 enum ReadOutcome {
@@ -217,9 +215,9 @@ impl Driver {
                     max: limits.frame_bytes_max,
                     setting: "socket.request.max.bytes",
                 },
-                // Raw SASL tokens have no request header.
+                // Raw SASL messages have no request header, and GSSAPI sends an empty one.
                 false => FrameLengths {
-                    min: SASL_FRAME_BYTES_MIN,
+                    min: 0,
                     max: limits.sasl_frame_bytes_max,
                     setting: "sasl.server.max.receive.size",
                 },
@@ -241,7 +239,12 @@ impl Driver {
 
     fn start_request(&mut self, frame: Bytes) {
         self.last_frame_was_large = frame.len() >= LARGE_FRAME_BYTES;
-        let api_key = i16::from_be_bytes([frame[0], frame[1]]);
+        let api_key = match frame.first_chunk() {
+            Some(key) if !self.connection.auth_state.borrow().awaits_raw_message() => {
+                i16::from_be_bytes(*key)
+            }
+            _ => ApiKey::SaslAuthenticate as i16,
+        };
         let received_at = Instant::now();
         let in_flight = self.net.progress_signal.begin_work();
         let mut future = (self.net.services.dispatch)(&self.connection, frame);
