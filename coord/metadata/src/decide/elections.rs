@@ -43,10 +43,11 @@ pub fn elect_leaders(
         }
         let topic_id = view.image.topic(topic).ok_or(CoordError::UnknownTopicOrPartition)?.id;
         let id = TopicIdPartition { topic_id, partition };
+        let decision = elect_partition_leader(view, id, election)?;
         if !elected.insert(id) {
             return Err(CoordError::ElectionNotNeeded);
         }
-        records.extend(elect_partition_leader(view, id, election)?.records);
+        records.extend(decision.records);
         Ok(())
     };
     let reply = partitions.iter().map(|(topic, partition)| elect(topic, *partition)).collect();

@@ -237,6 +237,10 @@ fn a_controlled_shutdown_moves_leadership() {
     let reply = cluster.heartbeat(BROKERS[0], true);
     assert_eq!(reply, BrokerHeartbeatReply { is_caught_up: true, is_fenced: true, should_shut_down: true });
     assert_eq!(cluster.state().leader, BROKERS[1]);
+    let repeated = vec![("t".to_owned(), PartitionId(0)); 2];
+    let outcomes =
+        cluster.run(|view| Ok(crate::decide::elect_leaders(view, &repeated, ElectionType::Preferred)));
+    assert_eq!(outcomes, Ok(vec![Err(CoordError::PreferredLeaderNotAvailable); 2]));
     cluster.start(BROKERS[0], true);
     cluster.propose(&BROKERS[..3]).unwrap();
     cluster.run(|view| Ok(balance_leaders(view, &FullDisks::default(), 10))).unwrap();
