@@ -5,7 +5,7 @@ import struct
 from pathlib import Path
 
 from checks import BROKER, DEADLINE_SECONDS, IS_REFERENCE, Outcome, accepted, properties, rejected, report, run
-from clients import bench, both_accepted, both_rejected, brokerctl
+from clients import bench, both_accepted, both_rejected, brokerctl, probe
 from kdc import MODULE, kadmin, module
 from pki import PASSWORD, TRUST, keystore, keytool
 from servers import AUTHORIZER, Server
@@ -108,6 +108,7 @@ def main() -> None:
     both_accepted("a ticket cache", plain | cache("tickets"), "orders")
     both_accepted("a keytab given as a URL", plain | GSSAPI | {"sasl.jaas.config": module("admin").replace('keyTab="', f'keyTab="file://{Path.cwd()}/')})
     both_accepted("a principal that a rule maps", plain | keytab("App/worker"), "orders")
+    accepted("mutual authentication after SaslHandshake v0", probe("raw-gssapi", server.ports["plain"], "admin", "admin.keytab"), "orders")
     accepted("kcat", kcat(server.ports["plain"]), "orders")
     accepted("bench", bench(tls | keytab("admin")))
     report.check("orders" not in brokerctl(plain | keytab("ann")).required(), "ACLs apply to the mapped user")

@@ -35,6 +35,7 @@ public final class Probe {
     private static Object run(String[] words) throws Exception {
         return switch (words[0]) {
             case "topics" -> topics(words[1]);
+            case "raw-gssapi" -> RawGssapi.topics(Integer.parseInt(words[1]), words[2], words[3]);
             case "acl" -> addReadAcl(words[1], words[2], words[3], words[4], words[5]);
             case "property" -> System.setProperty(words[1], words[2]);
             default -> Znodes.run(words);
