@@ -121,15 +121,15 @@ settings! {
     /// SASL_PLAINTEXT or SASL_SSL. (Kafka: `listener.security.protocol.map`)
     listener_security_protocol_map as "listener.security.protocol.map": ProtocolMap = ProtocolMap::default();
     /// Address of the HTTP server for metrics, health checks, the console and the JSON API. Without
-    /// `admin_token_file` it has no authentication, so keep it private. If this is not set and the port is in
-    /// use, the broker takes the next free port.
+    /// `admin_token_file`, anyone can read the metrics, so keep it private. If this is not set and the port is
+    /// in use, the broker takes the next free port.
     admin: HostPort = HostPort { host: "127.0.0.1".into(), port: 9644 };
-    /// File with a token of at least 16 bytes. Requests to `admin`, except health checks, must send it as
-    /// "Authorization: Bearer TOKEN". Empty: no authentication.
+    /// File with a token of at least 16 bytes. Requests to `admin` must send it as "Authorization: Bearer
+    /// TOKEN", except health checks and those of users who log in to the console. Empty: no token is needed.
     admin_token_file: Option<PathBuf> = None;
     /// Mode of the web console and its JSON API: "full" can view and change topics, records, groups and
-    /// users, "read-only" can only view them, and "off" disables both. Without `admin_token_file`, the
-    /// console is available only from this host, and not at all if ACLs are enabled.
+    /// users, "read-only" can only view them, and "off" disables both. Without `admin_token_file`, it
+    /// requires a user's login, except from this host while ACLs are disabled.
     console: Console = Console::Full;
     /// Whether `admin` serves only health checks without TLS. It accepts TLS whenever `http_listener_name`
     /// has it.
@@ -138,7 +138,7 @@ settings! {
     schema_registry_listen: Option<HostPort> = None;
     /// Address for producing and consuming over HTTP, such as "127.0.0.1:8082". Empty: no such port.
     http_proxy_listen: Option<HostPort> = None;
-    /// The listener whose TLS settings and users the HTTP ports have. Empty: the most secure one.
+    /// The listener whose TLS settings and users the HTTP ports use. Empty: the most secure one.
     http_listener_name: Option<String> = None;
     /// Maximum number of topics with their own traffic and size metrics. The busiest topics are reported. 0
     /// disables these metrics.

@@ -405,7 +405,7 @@ impl ProcessRoles {
         self.0.iter().any(|role| role == "broker")
     }
 
-    /// Whether the process votes in the metadata quorum.
+    /// Whether the process has the controller role, as a voter or an observer of the metadata quorum.
     pub fn controller(&self) -> bool {
         self.0.iter().any(|role| role == "controller")
     }
