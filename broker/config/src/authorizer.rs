@@ -2,7 +2,7 @@
 //!
 //! ACLs are a property of the cluster: once one registered broker enforces them, every node does, including
 //! controller-only nodes. A node whose own settings enable the authorizer uses its own config. Any other node
-//! inherits the intersection of the configs of all enforcing brokers.
+//! inherits the intersection of the configs of all enforcing brokers, and adds its own super users.
 //!
 //! `broker_server::access::discovery` stores each broker's settings in the metadata log as JSON, in a
 //! `ResourceConfig` record of type BROKER_LOGGER. Logger levels are never stored, so every release replays

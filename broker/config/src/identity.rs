@@ -51,7 +51,8 @@ pub struct Identity {
     pub recoveries: u64,
     /// The number of the directory in `strays/` that startup is filling, or 0.
     pub strays_dir_number: u64,
-    /// Whether the partition logs may be from a backup, and startup has not handled that yet.
+    /// Whether the partition logs may lack acknowledged data, as in a new directory or a restored backup, and
+    /// startup has not handled that yet.
     pub has_stale_logs: bool,
 }
 
@@ -61,7 +62,8 @@ impl Identity {
         protocol::parse_uuid_text(self.cluster_id.as_deref()?)
     }
 
-    /// Whether the partition logs are known to have been opened. A new identity has stale logs until then.
+    /// Whether the partition logs are known to have been opened. A new identity is created with
+    /// `has_stale_logs` set, and startup clears the flag after opening them.
     pub fn has_opened_logs(&self) -> bool {
         !self.has_stale_logs
     }

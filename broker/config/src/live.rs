@@ -1,9 +1,9 @@
 //! The effective settings: the static configuration, overridden by cluster-wide and per-broker dynamic
 //! configs (KIP-226).
 //!
-//! Each shard resolves them from its own image, at startup and whenever it replays a broker config record.
-//! Code that honors a dynamic setting reads it from `Shard::live_config`. `coord::config::broker` lists the
-//! dynamic settings.
+//! Each shard resolves them from its own image, at startup and whenever it replays a record that changes a
+//! broker config or may change the authorizer config. Code that honors a dynamic setting reads it from
+//! `Shard::live_config`. `coord::config::broker` lists the dynamic settings.
 
 use std::sync::Arc;
 

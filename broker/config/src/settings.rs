@@ -33,7 +33,8 @@ use crate::voters::QuorumVoters;
 pub struct Setting {
     /// The key in `broker.toml`. Kafka's dotted spelling is also accepted.
     pub name: &'static str,
-    /// Kafka's name of the setting, if Kafka has it.
+    /// The name under which DescribeConfigs reports the setting. `None` if Kafka does not have the setting,
+    /// and for passwords and inline PEM text.
     pub kafka_name: Option<&'static str>,
     /// The lines of the doc comment.
     pub doc: &'static [&'static str],
@@ -48,8 +49,8 @@ pub struct Setting {
 }
 
 /// Generates the struct, its defaults and the [`SETTINGS`] table from one list, so that they cannot disagree.
-/// Each row is `name as "kafka.name": type = default`, without the `as` clause for settings that Kafka does
-/// not have.
+/// Each row is `name as "kafka.name": type = default`, where the optional `as` clause sets
+/// [`Setting::kafka_name`].
 macro_rules! settings {
     ($($(#[doc = $doc:literal])+ $name:ident $(as $kafka_name:literal)?: $type:ty = $default:expr;)*) => {
         /// The values of all broker settings.

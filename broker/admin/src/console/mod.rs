@@ -76,8 +76,9 @@ async fn authorize_and_route(
 }
 
 /// A controller-only node serves without a quorum, so its metadata may predate the cluster's ACLs. Before a
-/// request without a token, it catches up with the active controller and checks again. Reads of the cluster
-/// overview, history, quorum and session are exempt, because operators need them while there is no quorum.
+/// request without the admin token, it catches up with the active controller and admits the request again.
+/// Reads of the cluster overview, history, quorum and session are exempt, because operators need them while
+/// there is no quorum.
 async fn confirm_access(operator: Operator<'_>, request: &Request) -> Result<(), Response> {
     let broker = &operator.admin.broker;
     let is_status = request.method == Method::GET

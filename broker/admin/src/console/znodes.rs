@@ -16,8 +16,8 @@ use broker_http::kafka::Operator;
 /// The length at which znode data is truncated for display.
 const DISPLAY_BYTES_MAX: usize = 64 << 10;
 
-/// The console's sessions bypass the ZooKeeper port, so the admin token has to stand in for that port's
-/// login.
+/// The console's sessions bypass the ZooKeeper port, so if that port requires authentication, the caller
+/// needs the admin token or a user's credentials.
 async fn check_login(operator: Operator<'_>) -> Result<(), Response> {
     let admin = operator.admin;
     if admin.broker.admin_token.is_none()
