@@ -65,7 +65,7 @@ pub enum ConfigError {
         /// File, variable or flag.
         origin: String,
         key: String,
-        /// The value as written.
+        /// The value, with secrets redacted.
         value: String,
         /// A description of the allowed values.
         allowed: String,
@@ -141,7 +141,7 @@ pub fn read(
 /// Like [`read`], but continues after an invalid setting and collects [`LoadedConfig::problems`].
 ///
 /// # Errors
-/// The file cannot be read or parsed.
+/// The file cannot be read or parsed, or `BROKER_DEFAULTS` is invalid.
 pub fn read_all(
     file: Option<&Path>,
     environment: impl Iterator<Item = (OsString, OsString)>,

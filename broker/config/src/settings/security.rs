@@ -245,7 +245,7 @@ impl Config {
     }
 
     /// The SASL mechanisms of a listener with these settings. PLAIN and OAUTHBEARER send reusable
-    /// credentials, so they need TLS.
+    /// credentials, so they need TLS or `sasl_plain_without_tls`.
     pub fn offered_mechanisms(&self, protocol: SecurityProtocol) -> Vec<&'static str> {
         let mut offered = scram::Mechanism::ALL.map(scram::Mechanism::name).to_vec();
         if protocol.has_tls() || self.sasl_plain_without_tls {

@@ -39,7 +39,7 @@ impl Config {
         warnings
     }
 
-    /// Kafka refuses to start in these cases.
+    /// Warns if the audience or issuer of OAUTHBEARER tokens is not verified. Kafka would refuse to start.
     fn oauth_warnings(&self) -> Vec<String> {
         if self.sasl_oauthbearer_jwks_endpoint_url.is_none() {
             return Vec::new();

@@ -13,7 +13,7 @@ use crate::values::{HostPort, Value, ValueError};
 pub const DEFAULT_PORT: u16 = 2181;
 /// By default, the tree may use the broker's memory divided by this.
 const MEMORY_DIVISOR: u64 = 8;
-/// Client writes may use `low_space_bytes` divided by this, up to [`RESERVE_BYTES_MAX`].
+/// While disk space is low, clients may write `low_space_bytes` divided by this, up to [`RESERVE_BYTES_MAX`].
 const RESERVE_DIVISOR: u64 = 16;
 const RESERVE_BYTES_MAX: u64 = 64 << 20;
 
@@ -173,7 +173,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_default_port_is_opened_only_on_an_unsecured_broker() {
+    fn a_plaintext_port_is_opened_by_default_only_on_an_unsecured_broker() {
         let address = |settings: &[(&str, &str)]| {
             let settings: Vec<_> =
                 settings.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();

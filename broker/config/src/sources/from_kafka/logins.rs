@@ -363,7 +363,7 @@ impl KafkaTranslation {
 }
 
 fn finalize_bearer(login: &Login<'_>, merged: &mut MergedConfig) -> Result<(), ConfigError> {
-    // The setting would also allow PLAIN.
+    // OAUTHBEARER without TLS needs `sasl_plain_without_tls`, which would also allow PLAIN.
     let has_plain = listener_config(login.listener, merged)?
         .sasl_enabled_mechanisms
         .0

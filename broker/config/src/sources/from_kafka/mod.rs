@@ -2,8 +2,8 @@
 //! images, into this broker's settings.
 //!
 //! Supported settings are applied, inapplicable ones are reported and ignored, and those that would be
-//! dangerous to ignore are rejected. As in Kafka, an unknown name is ignored unless it looks like a security
-//! setting. It is reported with a suggestion.
+//! dangerous to ignore are rejected. An unknown name is reported with a suggestion and ignored, as in Kafka,
+//! but rejected if it looks like a security setting.
 //!
 //! - [`names`]: ignored and rejected settings, with the reasons;
 //! - `variables`: the `KAFKA_*` variables of container images;
@@ -266,7 +266,7 @@ impl KafkaTranslation {
         let name = raw.name.as_str();
         // Brokers on the same machine use this setting to discover each other.
         let is_used_for_discovery = name == "zookeeper_connect" && port_of(&raw.value).is_some();
-        let is_primary_dir = name == "metadata_log_dir" && self.lists_directory(raw.value.trim());
+        let is_primary_dir = name == "metadata_log_dir" && self.is_primary_directory(raw.value.trim());
         if is_used_for_discovery || TRANSLATED.contains(&name) && !self.is_overridden(name) {
             self.resolved(raw)?;
         }
@@ -372,7 +372,7 @@ impl KafkaTranslation {
         Ok(())
     }
 
-    fn lists_directory(&self, path: &str) -> bool {
+    fn is_primary_directory(&self, path: &str) -> bool {
         let listed = self.value("log_dirs").and_then(|raw| self.directories(raw).ok());
         listed.is_some_and(|listed| Path::new(listed[0]) == Path::new(path))
     }

@@ -1,5 +1,5 @@
-//! Security settings in Kafka's files and variables. Each is either applied with Kafka's meaning or rejected,
-//! never ignored.
+//! Security settings in Kafka's files and variables. Each is applied with Kafka's meaning or rejected, unless
+//! it is harmless to ignore or may be meant for a client.
 
 use super::names::RejectCondition;
 use super::{KafkaTranslation, RawSetting, rejected};

@@ -16,8 +16,8 @@ use crate::sources::environment::is_foreign_variable;
 const VOLUMES: [(&str, &str); 3] =
     [("/bitnami/kafka", "data"), ("/var/lib/kafka/data", ""), ("/kafka", "kafka-logs")];
 
-/// Volumes one level above or below, and Kafka's default directories. Releases up to 0.2.0 ignored them, so
-/// they apply only if the default directory has no data.
+/// Mount points one level above or below those in [`VOLUMES`], and Kafka's default directories. Releases up
+/// to 0.2.0 ignored them, so they apply only if this broker's default data directory has no data.
 const FALLBACK_VOLUMES: [(&str, &str); 5] = [
     ("/bitnami/kafka/data", ""),
     ("/bitnami", "kafka/data"),

@@ -31,7 +31,7 @@ fn enforces_acls(loaded: Result<LoadedConfig, ConfigError>) -> bool {
 }
 
 #[test]
-fn only_stores_that_the_last_release_could_not_read_get_kafkas_authorizer() {
+fn only_stores_that_release_0_2_0_could_not_read_get_kafkas_authorizer() {
     for (content, extra, enforces) in [
         (PEM, "", true),
         (PEM, "ssl.keystore.type=PEM\nssl.keystore.password=x\nlog.dirs=/a,/b", true),
@@ -52,7 +52,7 @@ fn only_stores_that_the_last_release_could_not_read_get_kafkas_authorizer() {
 }
 
 #[test]
-fn only_logins_that_the_last_release_could_not_use_get_kafkas_authorizer() {
+fn only_logins_that_release_0_2_0_could_not_use_get_kafkas_authorizer() {
     let mixed = "listeners=SASL_PLAINTEXT://:1,PLAINTEXT://:2\nsasl.enabled.mechanisms=PLAIN,SCRAM-SHA-256";
     let users = format!("{PLAIN} user_ann=a;");
     for (module, enforces) in [
@@ -104,7 +104,7 @@ fn a_scram_module_creates_its_user_only_for_the_inter_broker_login() {
 }
 
 #[test]
-fn plain_without_users_accepts_scram_users_only_where_the_last_release_did() {
+fn plain_without_users_accepts_scram_users_only_where_release_0_2_0_did() {
     for (store_type, accepts) in [("PEM", true), ("JKS", false)] {
         let loaded = from_file(&format!(
             "listeners=SASL_SSL://:1\nssl.keystore.type={store_type}\nlistener.name.sasl_ssl.plain.sasl.jaas.config={PLAIN};"
