@@ -12,10 +12,10 @@
 //!            | log start i64 | log end i64 | consumer start i64 | bytes of batches u32
 //! replies    kind u8 (= 2) | credit bytes u64 | partitions u32
 //!            | for each: topic id 16 | partition i32 | broker epoch i64 | leader epoch i32 | body
-//! body       1 | durable end i64
-//!            2 | has round u8 | round u32 | epoch i32 | end i64
-//!            3
-//!            4 | log start i64
+//! body       1 (durable) | durable end i64
+//!            2 (position) | has round u8 | round u32 | epoch i32 | end i64
+//!            3 (stale leader)
+//!            4 (log start) | log start i64
 //! ```
 //! Integers are big-endian. "Credit bytes" is flow control credit: the size of the appends frames that the
 //! follower has processed since its last replies frame.
@@ -60,8 +60,8 @@ pub struct PartitionAppends {
     pub consumer_start_offset: Offset,
     /// Complete record batches, concatenated.
     pub batches: Bytes,
-    /// The initial state for a tiered log, if this message makes the follower truncate it fully and start at
-    /// a new offset.
+    /// The initial state for a tiered log, in case the follower must truncate it fully and start at a new
+    /// offset. Present in every message that starts at the leader's log start offset, unless that is 0.
     pub seed: Option<Box<Seed>>,
 }
 

@@ -1,5 +1,6 @@
-//! A byte rate limiter. It enforces replication throttles and tiering quotas, and limits catch-up reads from
-//! segments to protect the latency of live traffic. Performs no I/O.
+//! A byte rate limiter. It enforces replication throttles and tiering quotas, throttles moves between data
+//! directories, and limits catch-up reads from segments to protect the latency of live traffic. Performs no
+//! I/O.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 

@@ -2,7 +2,7 @@
 //!
 //! A leader is stale in two cases:
 //!
-//! - A follower reports a later leader epoch.
+//! - Another replica reports a later leader epoch.
 //! - No active controller is reachable, and at least one ISR member is unreachable too. The broker may have
 //!   been fenced, and could not commit even if no other leader was elected.
 //!
