@@ -232,9 +232,9 @@ fn start_request<H: SchemaHost>(
         } else if log.offsets().high_watermark < end {
             host.store().all_durable().await.map_err(|_| ErrorCode::KAFKA_STORAGE_ERROR)?;
         }
-        // A restore point records this log's end offset before those of the data logs. Delay the response
-        // while the coordinators are paused for a restore point, so that none of its records uses a schema id
-        // that it lacks.
+        // A restore point records this log's high watermark before those of the data logs. Delay the response
+        // while the coordinators are paused, so that the restore point contains the schema of every record in
+        // its data logs.
         host.transactions().coordinators.wait_until_resumed().await;
         if log.offsets().high_watermark < end {
             return Err(ErrorCode::OFFSET_NOT_AVAILABLE);

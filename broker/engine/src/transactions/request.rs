@@ -62,8 +62,8 @@ pub async fn request_as<H: TransactionHost>(
                 }
                 output
             };
-            // The coordinator responds within about a second, so there is no need to check for a client
-            // disconnect.
+            // The coordinator delays a request by at most about a second, so there is no need to check for a
+            // client disconnect.
             operations::submit(host, location.partition, None, decision)
         });
         match response.await? {

@@ -198,7 +198,7 @@ fn a_follower_whose_gap_ends_inside_a_batch_of_the_new_leader_catches_up() {
     cluster.crash(2, Survival::Everything, 1);
     cluster.crash(0, Survival::Everything, 1);
 
-    // The first records of the next epoch are a gap, as after an accepted loss.
+    // The next epoch begins with an offset gap, as after an operator has accepted the loss of records.
     let base_offset = i64::from(COMMON_END) + 3;
     let mut builder =
         BatchBuilder::new(BatchOptions { base_offset, partition_leader_epoch: 1, ..BatchOptions::default() });
