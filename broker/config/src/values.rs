@@ -7,8 +7,8 @@ use std::path::PathBuf;
 
 use coord::config::ConfigType;
 
-/// Text that is not a value of a setting's type. It displays the allowed values, to follow "expected", and
-/// not the text, which may be a secret.
+/// The error for an invalid setting value. Its message describes the allowed values, and is worded to follow
+/// "expected". It omits the invalid value, which may be a secret.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct ValueError(pub(crate) String);
@@ -59,7 +59,7 @@ impl Value for f64 {
         format!("{self:?}")
     }
     fn to_text(&self) -> Option<String> {
-        // Java's format, in which Kafka reports its defaults.
+        // Approximates Java's format, in which Kafka reports its defaults: `1.0E8` is written as `1E8`.
         Some(if self.abs() >= 1e7 { format!("{self:E}") } else { format!("{self:?}") })
     }
     const KIND: ConfigType = ConfigType::Double;

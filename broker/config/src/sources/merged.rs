@@ -20,7 +20,8 @@ pub struct MergedConfig {
 }
 
 impl MergedConfig {
-    /// Whether the operator has set it. The defaults of a container image do not count.
+    /// Whether the setting `name` has a value from any origin other than `BROKER_DEFAULTS`, which holds the
+    /// defaults of the container image. Defaults applied on behalf of Kafka or Bitnami count as explicit.
     pub fn is_explicit(&self, name: &str) -> bool {
         self.origins.get(name).is_some_and(|origin| !origin.ends_with(super::DEFAULTS))
     }
@@ -32,7 +33,7 @@ impl MergedConfig {
             .is_some_and(|origin| origin == super::from_kafka::KAFKA_DEFAULT)
     }
 
-    /// Sets a value unless the operator has set it.
+    /// Sets a value unless the setting already has an explicit one.
     pub(crate) fn apply_default(&mut self, origin: &str, name: &str, value: &str) -> Result<(), ConfigError> {
         if self.is_explicit(name) { Ok(()) } else { self.apply(origin, name, value) }
     }

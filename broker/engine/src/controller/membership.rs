@@ -291,7 +291,7 @@ async fn heartbeat<H: ControllerHost>(shard: &Rc<H>) -> Result<Result<bool, Erro
         broker_epoch: membership.broker_epoch.get(),
         current_metadata_offset: shard.image().next_offset() - 1,
         want_shut_down: membership.wants_shutdown.get(),
-        // Controllers of older releases know only this field.
+        // Controllers of older releases lack `full_log_dirs`, and learn of a full disk from this field.
         offline_log_dirs: match shard.image().format_version() < FormatVersion::V2
             && full.contains(&PRIMARY_DIRECTORY)
         {

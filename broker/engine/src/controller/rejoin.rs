@@ -166,7 +166,8 @@ pub(super) fn previous_broker_epoch(shard: &impl ControllerHost) -> i64 {
 
 /// Whether the `new` incarnation follows or retries the `known` registration, in which case the directory has
 /// not been rolled back. Returns `None` if the ids are inconclusive: older releases use random ids, and an id
-/// from a quorum recovery may be outdated unless `has_earlier_epoch` is set.
+/// from a quorum recovery may be outdated, unless the directory's broker epoch is lower than that of the
+/// known registration (`has_earlier_epoch`).
 pub(super) fn is_continuation(known: Uuid, new: Uuid, has_earlier_epoch: bool) -> Option<bool> {
     let has_tokens = |id: Uuid| id.get_version() == Some(uuid::Version::Custom);
     let matches =
