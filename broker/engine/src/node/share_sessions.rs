@@ -36,8 +36,8 @@ impl LockHolder {
         self.rotation.fetch_add(1, Ordering::Relaxed)
     }
 
-    /// A counter that changes whenever the session gains a partition. The member may have left the group in
-    /// between, so the group's offsets may have been reset.
+    /// A counter that changes whenever the session gains a partition. Since the last change, the member may
+    /// have left and rejoined the group, so the group's offsets may have been reset.
     pub(crate) fn assignment_version(&self) -> usize {
         self.assignment_version.load(Ordering::Relaxed)
     }

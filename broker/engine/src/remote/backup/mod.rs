@@ -10,7 +10,8 @@
 //! | `topic`: restores one topic; `tail`: converts packs to chunks | `tail`: aborts open transactions |
 //! | `clone`: creates a clone | `clone`: uploads the source's tail |
 //!
-//! On any broker, `points` lists and selects restore points, and `verify` verifies them.
+//! On any broker, `points` lists and selects restore points, and `verify` verifies them. A partition's leader
+//! also uses `tail` when it rebuilds its manifest.
 
 mod clone;
 mod cuts;

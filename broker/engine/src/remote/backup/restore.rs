@@ -25,7 +25,8 @@ const LOGGER: &str = "broker::remote";
 const ENTRY_ITEMS: usize = 1_000;
 const CONCURRENT_COMMANDS_MAX: usize = 64;
 
-/// The time limit for verifying the pack indexes before a restore begins.
+/// The time limit for verifying the pack indexes before a restore begins. A dry run, which also lists the
+/// chunks, has twice as long. A check that times out is skipped.
 const INDEX_CHECK_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(10);
 
 /// The options of a cluster restore request.
@@ -171,8 +172,8 @@ pub async fn restore<H: RemoteHost>(
             backup_store.points().await?.kept.into_iter().max_by_key(|newest| newest.time_ms).unwrap_or(id);
         takeover::check_stopped(&*host, &points::describe(backup_store, newest).await?, point.interval_ms)?;
     }
-    // A failed attempt may still write its ownership claim, whose owner number must not exceed a later
-    // attempt's.
+    // Take the low bits of the owner id from the cluster id, not at random: a failed attempt may still write
+    // its ownership claim, which must not exceed that of a later attempt.
     let confirm = |image: &MetadataImage| {
         check_restorable(image).map(|()| Decision {
             records: vec![MetadataRecord::NoOp],
@@ -180,7 +181,7 @@ pub async fn restore<H: RemoteHost>(
         })
     };
     // Read the highest claim before confirming leadership, so that a former controller cannot derive its
-    // owner number from its successor's claim.
+    // owner id from its successor's claim.
     let lowest = backup_store.next_owner(id.owner).await?;
     let owner = lowest.saturating_add(submit(&host, move |image, _| confirm(image)).await?.into());
     takeover::write_cluster_info(&*host, backup_store, owner, true).await?;

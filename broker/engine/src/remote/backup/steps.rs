@@ -1,4 +1,5 @@
-//! Sends backup steps from the controller to every shard of the brokers, and merges their reports.
+//! Sends backup steps to every shard of the brokers, and merges their reports. The sender is the controller,
+//! or for `AbortTransactions` the leader of a recovered partition.
 
 use std::rc::Rc;
 

@@ -124,7 +124,7 @@ pub(super) async fn expire_predecessors<H: RemoteHost>(
     points: &RestorePoints,
 ) -> Result<(), TieringError> {
     let backup_store = host.remote().backup_store(backup.id)?;
-    // The first owner, whose number fits in 32 bits, has no predecessors.
+    // The first owner, whose id fits in 32 bits, has no predecessors.
     if backup.owner >> 32 == 0 {
         return Ok(());
     }
