@@ -1,5 +1,5 @@
-//! Queues appends while the store has no capacity, because its cache of unflushed data is full or its journal
-//! is nearly full.
+//! Queues appends while the store has no capacity: its cache of unflushed data or its journal is nearly full,
+//! the flusher throttles appends, or the store must first measure or release disk space.
 //!
 //! A producer's batches must not be reordered, so once one append is queued, all later appends of the shard
 //! queue behind it. The queue needs no limit of its own: each batch is charged to the request budget of the
@@ -39,7 +39,7 @@ impl<H: AppendHost> AppendQueue<H> {
         jobs.push_back(Box::new(job));
         let is_first = jobs.len() == 1;
         // Release the borrow first: a spawned task is polled immediately, and `drain` does not wait if the
-        // store is closing or full.
+        // store rejects all appends, for example because it is closing or its disk is full.
         drop(jobs);
         if is_first {
             host.spawn(drain(Rc::clone(host)).boxed_local());

@@ -187,7 +187,8 @@ fn update_partition<H: MetadataHost>(
     }
     let configured = host.replication_config(&topic.configs).min_insync_replicas;
     let counts = ReplicaCounts::from_partition(partition_image, configured, image.format_version());
-    // A record that lowers the config precedes the partition change that clears the eligible replicas.
+    // Do not warn for `Source::Record`: after a record lowers `min.insync.replicas`, there is a transient
+    // mismatch until the following partition change clears the eligible leader replicas.
     if source != Source::Record && partition_image.leader == me && counts.problems().min_isr_mismatch > 0 {
         broker_log::warn!(
             topic = %topic.name,
