@@ -125,7 +125,7 @@ fn instances_series_and_subscriptions_are_limited() {
 }
 
 #[test]
-fn the_requests_are_advertised_only_if_enabled_and_with_a_subscription() {
+fn the_telemetry_apis_are_advertised_only_if_enabled_and_with_a_subscription() {
     for (setting, expected) in
         [("--set=client_metrics_enable=false", 0), ("--set=client_metrics_enable=true", 2)]
     {

@@ -275,7 +275,7 @@ fn a_voter_is_added_without_waiting_for_the_commit() {
 }
 
 #[test]
-fn a_wiped_seed_does_not_bootstrap_a_second_cluster() {
+fn a_wiped_initial_voter_does_not_bootstrap_a_second_cluster() {
     let mut cluster = RunningCluster::start(1, &SETTINGS);
     let _joined = cluster.join(2, &["process_roles=controller", "controller_quorum_auto_join_enable=true"]);
     wait_until(|| quorum(cluster.node(1)).0 == [1, 2]);

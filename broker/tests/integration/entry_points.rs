@@ -223,7 +223,7 @@ fn a_controller_only_node_denies_anonymous_clients_where_brokers_require_sasl_wi
 }
 
 #[test]
-fn a_controller_only_node_is_opened_by_its_own_setting_under_any_active_controller() {
+fn the_setting_of_the_receiving_controller_decides_whether_anonymous_requests_are_allowed() {
     let deployment =
         Deployment::start_cluster_with(&["authorizer.class.name=", "listeners=SASL_PLAINTEXT://127.0.0.1:0"]);
     for (id, settings, expected) in

@@ -1,7 +1,7 @@
 //! Tests that a changed or deleted credential is rejected immediately: entry point × change.
 //!
-//! Each row logs in, so that every cache has the old password, and prepares a second attempt, which it
-//! completes after the change.
+//! Each row prepares a login with the old password, and completes it after the change. The HTTP and
+//! re-authenticating rows also log in beforehand, so that every cache has the old password.
 
 use std::io::Read;
 

@@ -430,7 +430,7 @@ fn long_polls_of_several_leaders_stay_within_memory() {
 }
 
 #[test]
-fn a_hung_leader_is_unavailable_although_other_readers_queue_for_it() {
+fn a_hung_leader_is_reported_as_unavailable_although_other_readers_queue_for_it() {
     let memory = format!("memory={MEMORY_BYTES}");
     let cluster = RunningCluster::start(3, &[HTTP_PORTS[1], &memory, "broker.session.timeout.ms=600000"]);
     let create = "topic create t --partitions 3 --replication-factor 1 --config max.message.bytes=12000000";
@@ -441,8 +441,8 @@ fn a_hung_leader_is_unavailable_although_other_readers_queue_for_it() {
     cluster.node(3).suspend();
     let (status, body) = std::thread::scope(|scope| {
         let reader = scope.spawn(|| proxy.send(&format!("GET {path}")));
-        // Only the first fetch of a read queues, so new readers keep arriving, as fast as the broker
-        // responds.
+        // A reader leaves the queue of the `fetches` pool once its fetch starts, so keep adding new readers.
+        // The metrics request paces the loop.
         let mut others = VecDeque::new();
         while !reader.is_finished() {
             others.push_front(stalled_connection(2, proxy.address, &request_head("GET", path, 0)));
@@ -521,7 +521,7 @@ fn a_bulk_produce_leaves_no_memory_behind_for_its_partition() {
     for partition in 0..PARTITIONS {
         post(partition);
     }
-    // The queue for one request takes over 1 MiB, and its records 100 KiB.
+    // One request grows the proxy's queue for its partition to over 1 MiB, while its records take 100 KiB.
     let growth = broker.resident_bytes().saturating_sub(before);
     assert!(growth < PARTITIONS as u64 * (700 << 10), "{} KiB", growth >> 10);
 }
@@ -646,13 +646,13 @@ fn stalled_requests_leave_capacity_for_probes_and_other_addresses() {
 }
 
 #[test]
-fn a_search_without_memory_is_rejected_instead_of_being_complete() {
+fn a_search_without_memory_is_rejected_instead_of_reported_as_complete() {
     let (broker, [_, proxy, console]) = start();
     produce(&broker, Compression::Zstd, &vec![b'x'; 23 << 20], 0);
     produce(&broker, Compression::None, &vec![b'x'; 3 << 20], 0);
     let usage = || pool_metric(&broker, "broker_http_pool_usage_ratio", "memory");
     let (read, mut readers) = (request_head("GET", "/v1/topics/secret/records?from=0:1", 0), Vec::new());
-    // The unsent responses of different addresses leave less than the first record needs.
+    // The unsent responses of different addresses leave less memory than the first record needs.
     while usage() < 0.72 {
         let reader = stalled_connection(2 + readers.len() as u8, proxy.address, &read);
         assert_eq!(status(&reader), 200);
@@ -685,7 +685,7 @@ fn wrong_passwords_do_not_delay_another_login() {
     };
     assert!(
         guesses.iter().filter(is_waiting).count() > 8,
-        "the login has overtaken more than those in progress"
+        "the login has overtaken queued guesses, not only the 8 being checked"
     );
 }
 
