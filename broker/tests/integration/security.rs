@@ -658,7 +658,7 @@ fn a_delegation_token_authenticates_as_its_owner_until_it_is_expired() {
     let (error_code, expiry_ms) =
         call!(operator, &renew, |response| (response.error_code, response.expiry_timestamp_ms));
     assert_eq!(error_code, 0);
-    // A period of 0 also selects the default, which the maximum lifetime caps at the same time.
+    // A period of 0 also selects the default, so the token again expires at its maximum lifetime.
     let renew = RenewDelegationTokenRequest { hmac: hmac(), renew_period_ms: 0, ..Default::default() };
     assert_eq!(call!(operator, &renew, |response| response.expiry_timestamp_ms), expiry_ms);
     let expire =
@@ -822,13 +822,13 @@ fn credentials_and_records_are_private_in_new_and_existing_data_directories() {
     let dir = broker.kill();
     let data = dir.path().join("data");
     assert_eq!(mode(&data.join("metadata.log")), 0o600);
-    let released_modes = [("metadata.log", 0o644), ("shards", 0o755), ("topics", 0o755)];
-    for (name, released) in released_modes {
-        std::fs::set_permissions(data.join(name), Permissions::from_mode(released)).expect("changed");
+    let old_modes = [("metadata.log", 0o644), ("shards", 0o755), ("topics", 0o755)];
+    for (name, old_mode) in old_modes {
+        std::fs::set_permissions(data.join(name), Permissions::from_mode(old_mode)).expect("changed");
     }
     let _broker = RunningBroker::start_in(dir, &[]);
-    for (name, released) in released_modes {
-        assert_eq!(mode(&data.join(name)), released & 0o700, "{name}");
+    for (name, old_mode) in old_modes {
+        assert_eq!(mode(&data.join(name)), old_mode & 0o700, "{name}");
     }
 }
 

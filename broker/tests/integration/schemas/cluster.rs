@@ -120,8 +120,8 @@ fn a_controller_without_a_quorum_does_not_report_the_registry_as_empty() {
 #[test]
 fn a_leader_that_restarts_without_its_followers_serves_the_committed_ids() {
     let (cluster, (id, leader), followers) = leader_and_followers();
-    // A later batch proves that id 1 is committed. The batch of `c` is not appended if the followers are
-    // fenced first.
+    // The restarted leader knows that id 1 is committed only if a later batch exists. `b` guarantees one,
+    // whereas `c` is not appended if the followers are fenced first.
     wait_until(|| registry(&leader).send(&registration("b", "JSON", "{}")).0 == 200);
     followers.iter().for_each(RunningBroker::suspend);
     assert_eq!(registry(&leader).send(&registration("c", "JSON", "true")).0, 500);

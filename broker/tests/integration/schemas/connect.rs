@@ -65,7 +65,8 @@ fn column_types() -> Vec<Schema> {
         array("io.debezium.data.FloatVector", "float32"),
         array("io.debezium.data.DoubleVector", "float64"),
         map("string", "string"),
-        // Avro has one name for the entries of all maps with other keys, so they must have the same types.
+        // The Avro converter gives the entries of all maps with non-string keys the same record name, so
+        // those maps must have the same key and value types.
         map("int16", "float64"),
         structure(
             "io.debezium.data.SparseVector",

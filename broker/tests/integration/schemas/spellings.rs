@@ -28,7 +28,8 @@ fn assert_found(broker: &RunningBroker, kind: &str, text: &str, subject: &str, i
     for request in [lookup, reregistration] {
         registry(broker).expect(&format!(r#"{request} => {{"id":{id},"version":1}}"#));
     }
-    // The Protobuf spellings differ in the position of `N`, as protoc counts it.
+    // The Protobuf spellings give `N` different message indexes, because protoc also counts map entries. In
+    // another subject, they therefore get different ids.
     let copy = registry(broker).ok(&registration(&format!("{subject}-copy"), kind, text));
     assert_eq!(copy["id"] == id, kind != "PROTOBUF", "{copy}");
 }
@@ -63,7 +64,7 @@ fn a_file_matches_an_imported_text_and_leaves_it_unchanged() {
 }
 
 #[test]
-fn protobuf_spellings_with_the_same_positions_share_an_id_across_subjects() {
+fn protobuf_spellings_with_the_same_message_indexes_share_an_id_across_subjects() {
     let (broker, (kind, file, printed)) = (RunningBroker::start(&FLAGS), SPELLINGS[2]);
     let file = file.replace("message N {} ", "").replace("= 2;", "= 2; message N {}");
     for (subject, text) in [("a", printed), ("b", &file)] {

@@ -2,7 +2,8 @@
 
 use super::*;
 
-/// Settings that enable and disable restore points. Without them, only the chunks can rebuild the catalog.
+/// Settings that enable and disable restore points. Without restore points, the catalog is rebuilt from the
+/// chunks alone.
 const RESTORE_POINT_SETTINGS: [&str; 2] = ["restore_point_interval_ms=200", "restore_point_interval_ms=0"];
 
 fn catalog_directories(data: &Path) -> Vec<PathBuf> {
