@@ -1,4 +1,4 @@
-//! The global allocator: malloc, except that large disk buffers get their own `mmap` and shards cache
+//! The global allocator: malloc, except that large disk buffers get their own `mmap` and threads can cache
 //! [small blocks](crate::small_blocks).
 //!
 //! Disk buffers stay in the cache for seconds or hours, while requests live for milliseconds. On a shared

@@ -35,7 +35,7 @@ fn since_boot_ms() -> i64 {
     let mut time = libc::timespec { tv_sec: 0, tv_nsec: 0 };
     // SAFETY: `time` is a timespec that the call may fill.
     let result = unsafe { libc::clock_gettime(libc::CLOCK_BOOTTIME, &raw mut time) };
-    assert_eq!(result, 0, "every Linux that has io_uring has this clock");
+    assert_eq!(result, 0, "Linux has had CLOCK_BOOTTIME since 2.6.39");
     time.tv_sec * 1_000 + time.tv_nsec / 1_000_000
 }
 

@@ -1,8 +1,8 @@
 //! Reliable startup of executors.
 //!
 //! If a thread is descheduled for longer than the preemption timer between the executor's first poll of its
-//! ring and its first task, glommio parks before anything has run (see `run_task_queues`). No task exists yet
-//! for a timer or a message to wake, so only a signal helps.
+//! ring and its first task, glommio parks before anything has run (see glommio's `run_task_queues`). No task
+//! exists yet for a timer or a message to wake, so only a signal helps.
 
 use std::future::Future;
 use std::io;

@@ -52,7 +52,7 @@ pub fn check_file_size(journal_file_bytes: u64) -> Result<(), FileSizeLimitTooLo
 }
 
 /// Threads to check for, per process and per shard. A shard needs the most with buffered I/O on io_uring: its
-/// executor thread, glommio's blocking thread and three I/O threads.
+/// executor thread, glommio's blocking thread and the first thread of each of its three I/O thread pools.
 const THREADS_PER_PROCESS: usize = 8;
 const THREADS_PER_SHARD: usize = 5;
 

@@ -13,8 +13,8 @@ use crate::reactor::event_loop::with_glommio;
 
 const PROBE_FILE: &str = ".probe";
 
-/// Opens a write-only file in `dir`, on this executor, and removes it. Call it on every executor and for
-/// every data file system, before any other file of that file system is opened.
+/// Opens a write-only file in `dir`, on this executor, and removes it. Call it on every executor whose files
+/// go through glommio and for every data file system, before any other file of that file system is opened.
 pub async fn disable_polled_io(dir: &Path, shard: usize) -> io::Result<()> {
     let path = dir.join(format!("{PROBE_FILE}-{shard}"));
     let file = with_glommio(OpenOptions::new().write(true).create(true).truncate(true).dma_open(&path)).await;

@@ -21,7 +21,7 @@ pub fn spawn_boxed(future: LocalBoxFuture<'static, ()>) {
 }
 
 /// Like `futures::future::join_all`, but avoids its 15 KB of code per future type by boxing each future. The
-/// allocations make it unsuitable for the data plane.
+/// allocations make it unsuitable for the produce and fetch paths.
 pub fn join_all<'a, F: Future + 'a>(
     futures: impl IntoIterator<Item = F>,
 ) -> LocalBoxFuture<'a, Vec<F::Output>> {

@@ -277,8 +277,8 @@ impl EventLoop {
         }
     }
 
-    /// Drops the tasks that are ready or wait for the ring or a timer, which closes their sockets. No write
-    /// outlasts the shard.
+    /// Drops the tasks that are ready or wait for the ring or a timer, which closes their sockets. Then
+    /// waits for the ring's file operations, so that none outlasts the shard.
     fn shut_down(&self) {
         self.ring.wake_all();
         self.timers.wake_all();

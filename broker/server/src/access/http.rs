@@ -34,7 +34,7 @@ pub struct Policy {
     pub accepts_passwords: bool,
     /// Whether the listener offers OAUTHBEARER.
     pub accepts_tokens: bool,
-    /// Whether passwords and tokens may be sent without TLS.
+    /// Whether passwords and tokens may be sent without TLS from addresses other than loopback.
     pub allows_cleartext: bool,
     listener: Arc<str>,
     /// This node's `super.users`, for when ACLs are not enforced.

@@ -226,8 +226,9 @@ pub(crate) fn is_user_deleted(shard: &Shard, connection: &Connection) -> bool {
 /// Processes the next client message of a SASL exchange.
 ///
 /// # Errors
-/// Authentication failed: the caller must send [`AUTH_FAILED_MESSAGE`] and disconnect.
-/// `connection.failed.authentication.delay.ms` has already been applied, unless no exchange was in progress.
+/// Authentication failed: the caller must send [`AUTH_FAILED_MESSAGE`], unless the exchange is raw, and
+/// disconnect. `connection.failed.authentication.delay.ms` has already been applied, unless no exchange was
+/// in progress.
 pub async fn step(
     shard: &Rc<Shard>,
     connection: &Rc<Connection>,
@@ -346,8 +347,8 @@ fn parse_plain(message: &[u8]) -> Result<plain::Login<'_>, LoginError> {
     Ok(login)
 }
 
-/// Authenticates a PLAIN message against the users of `sasl.jaas.config`. As in Kafka, such a listener
-/// accepts no other PLAIN users.
+/// Authenticates a PLAIN message against the users of `sasl.jaas.config`. As in Kafka, a listener that
+/// defines such users accepts no others over SASL/PLAIN.
 pub(super) fn jaas_login(users: &secrets::Users, message: &[u8]) -> Result<Step, LoginError> {
     let login = parse_plain(message)?;
     let (user, expected) = (login.user.to_owned(), users.0.get(login.user).map(Password::reveal));
@@ -425,8 +426,8 @@ fn lookup_delegation_token(
     async move { Some(task?.await) }
 }
 
-/// The key for [`Decoy`]s: unknown to clients, equal on all brokers and stable across restarts. A standalone
-/// node has no cluster secret and uses the random id of its data directory.
+/// The key for [`Decoy`]s: unknown to unauthenticated clients, equal on all brokers and stable across
+/// restarts. A standalone node has no cluster secret and uses the random id of its data directory.
 async fn decoy_key(shard: &Rc<Shard>) -> Vec<u8> {
     if let Some(cluster) = &shard.broker.cluster {
         return cluster.secret.proof("scram decoy", &[]).to_vec();
