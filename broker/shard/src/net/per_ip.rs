@@ -1,4 +1,4 @@
-//! `max.connections.per.ip` and its overrides, counted over all shards.
+//! `max.connections.per.ip` and its overrides, counted over all shards, the schema registry and the proxy.
 
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;

@@ -531,7 +531,7 @@ fn shutdown_abandons_a_stuck_request_and_refuses_new_connections() {
 
 #[test]
 fn many_requests_waiting_on_many_events_do_not_overflow_the_tasks_reference_count() {
-    // 40,000 wakers of one connection would overflow a 16-bit reference count.
+    // 40,000 wakers of one connection would overflow a signed 16-bit reference count.
     const IN_FLIGHT: usize = 40_000;
     let server = TestServer::start(256 << 20, |limits| limits.in_flight_max = 2 * IN_FLIGHT);
     let mut client = server.connect();
