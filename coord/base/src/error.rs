@@ -82,7 +82,7 @@ pub enum CoordError {
     /// has a stale broker epoch (INELIGIBLE_REPLICA).
     #[error("The new ISR contains at least one ineligible replica.")]
     IneligibleReplica,
-    /// Only a newer controller can handle the request (NOT_CONTROLLER).
+    /// The request has a newer leader epoch or partition epoch than this controller knows (NOT_CONTROLLER).
     #[error("This is not the correct controller for this cluster.")]
     NotController,
     /// A feature cannot be set to the requested level (INVALID_UPDATE_VERSION).

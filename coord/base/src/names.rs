@@ -34,7 +34,7 @@ pub fn is_internal(name: &str) -> bool {
     )
 }
 
-/// Whether only the broker may create the topic, which requires specific configs.
+/// Whether only the broker may create the topic, because it requires specific configs.
 pub fn is_reserved(name: &str) -> bool {
     matches!(name, ZNODES_TOPIC | REMOTE_LOGS_TOPIC | SCHEMAS_TOPIC)
 }

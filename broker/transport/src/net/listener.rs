@@ -170,7 +170,8 @@ impl Listeners {
     }
 }
 
-/// The index of a listener in the broker's list of listeners.
+/// The index of a listener in the broker's list of listeners. The ZooKeeper port uses the index after the
+/// last one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct ListenerId(pub u16);
 

@@ -44,7 +44,7 @@ impl ConsumerGroupMigrationPolicy {
     }
 }
 
-/// The configs of the group coordinator; a field for a single config has its name, with underscores.
+/// The configs of the group coordinator. Fields are named after their configs, with underscores for dots.
 #[derive(Debug, Clone, PartialEq)]
 pub struct GroupCoordinatorConfig {
     /// `group.min.session.timeout.ms`: the minimum session timeout that a classic member may request.
