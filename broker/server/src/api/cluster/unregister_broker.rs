@@ -1,6 +1,6 @@
 //! UnregisterBroker (key 64): removes the registration of a decommissioned broker.
 //!
-//! Source: `ControllerApis.unregisterBroker`. Unlike Kafka, this rejects a running broker, which would
+//! Source: `ControllerApis.handleUnregisterBroker`. Unlike Kafka, this rejects a running broker, which would
 //! immediately register again.
 
 use broker_engine::controller;

@@ -1,4 +1,4 @@
-//! The internal topics of coordinators, which are created on first use.
+//! The internal topics of coordinators and of the schema registry. Each is created on first use.
 
 use std::rc::Rc;
 
@@ -78,7 +78,8 @@ fn znodes_topic(config: &Config, brokers: usize) -> NewTopic {
     single_partition_topic(ZNODES_TOPIC, config.zookeeper_replication_factor, brokers)
 }
 
-/// A topic with one partition, for a total order. Each batch is a whole transaction, so batches may be large.
+/// A topic with one partition, for a total order. Batches may be large, because an atomic change, such as a
+/// ZooKeeper `multi`, must fit in one.
 fn single_partition_topic(name: &str, replication_factor: i16, brokers: usize) -> NewTopic {
     let brokers = i16::try_from(brokers).unwrap_or(i16::MAX).max(1);
     let replication_factor = replication_factor.min(brokers);

@@ -1,4 +1,4 @@
-//! Requests about tiered storage, which `brokerctl` sends. No Kafka broker serves them.
+//! Requests about tiered storage, for `brokerctl` and the console. They do not exist in Kafka.
 
 pub(crate) mod clone_topic;
 pub(crate) mod describe_tiered_logs;

@@ -1,4 +1,4 @@
-//! Requests about damaged logs, which `brokerctl log` sends. No Kafka broker serves them.
+//! Requests about damaged logs, for `brokerctl`. They do not exist in Kafka.
 
 pub(crate) mod accept_log_loss;
 pub(crate) mod describe_log_damage;

@@ -11,8 +11,8 @@ use protocol::ErrorCode;
 use crate::access::{login, tokens};
 use crate::api::call::Call;
 
-/// Whether the client may manage tokens: it has authenticated, and not with a token. The connection of a
-/// deleted user stays open, but must not obtain a new credential.
+/// Whether the client may manage tokens: it has authenticated on a Kafka listener, and not with a token. The
+/// connection of a deleted user stays open, but must not obtain a new credential.
 pub(crate) fn is_allowed(call: &Call) -> bool {
     call.session.may_create_tokens
         && call.connection.as_ref().is_none_or(|connection| !login::is_user_deleted(&call.shard, connection))
