@@ -1,4 +1,4 @@
-//! Tests that every transaction completes, even at the limits of epochs, sequence numbers and memory.
+//! Tests that every transaction completes, even at the limits of epochs, message size and memory.
 
 use protocol::ErrorCode;
 use protocol::frame::encode_request;

@@ -1,5 +1,6 @@
-//! Tests that data directories of released versions open without loss. `tests/data/` has one for each format
-//! version and kind of shutdown: killed, with the newest records only in the journal, and stopped cleanly.
+//! Tests that data directories of released versions open without loss. `tests/data/version-1-*` have format
+//! version 1, one per kind of shutdown: killed, with the newest records only in the journal, and stopped
+//! cleanly.
 //!
 //! To create them for another version, use two cores, small journal files, and the topics `orders` (4
 //! partitions, 400 records each, `retention.ms=-1`), `latest` (compacted) and `empty`. Wait half a minute
@@ -142,8 +143,8 @@ fn a_recycled_segment_of_release_0_2_0_ends_where_its_log_did() {
     brokerctl(&broker, "cluster --check", "");
 }
 
-/// In the archive, release 0.2.0 has acknowledged the commits of the first three ids, but never completes
-/// them.
+/// In the archive, release 0.2.0 has acknowledged the commits of the transactional ids `invented`,
+/// `exhausted` and `behind`, but never completes them.
 #[test]
 fn transactions_that_are_stuck_in_release_0_2_0_complete() {
     let broker = start_from_archive("release-0.2.0-stuck-transactions.tar.gz", &[]);

@@ -181,7 +181,7 @@ fn an_unlisted_chunk_is_quarantined_and_deleted_only_if_its_offsets_are_elsewher
 }
 
 #[test]
-fn the_chunks_of_an_abandoned_history_replace_none_after_a_reclaim() {
+fn a_chunk_of_an_abandoned_history_does_not_replace_a_lost_chunk_after_a_reclaim() {
     let bucket = Bucket::new();
     let flags = bucket.flags(&[ONE_WEEK_QUARANTINE]);
     let broker = RunningBroker::start(&flags);

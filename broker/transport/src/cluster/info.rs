@@ -21,7 +21,7 @@ pub struct ClusterInfo {
     pub keys: Option<LinkKeys>,
     /// The nodes that are known to support encryption.
     pub tls_peers: TlsPeers,
-    /// The first authenticated member of a cluster that has dialed this node.
+    /// The first authenticated node that already had a cluster id when it dialed this node.
     pub first_dialer: std::sync::Arc<std::sync::OnceLock<BrokerId>>,
     /// The bound address of the internal listener, with the actual port.
     pub address: SocketAddr,

@@ -12,8 +12,8 @@ pub enum Purpose {
     /// Requests and responses between transaction coordinators and partition leaders. Consumer lag, share
     /// groups, tiered storage and the schema registry use these links too.
     Transactions,
-    /// Console requests that are forwarded to another node, and their responses. Releases that support only
-    /// format version 1 do not accept these links.
+    /// Kafka requests that are forwarded to another node, requests for its metrics and security settings,
+    /// and their responses. Releases that support only format version 1 do not accept these links.
     Console,
     /// Traffic of the dialer's ZooKeeper clients, forwarded to the node that hosts the tree. Releases that
     /// support only format version 1 do not accept these links.
