@@ -77,13 +77,10 @@ impl<'a> Leader<'a> {
     }
 
     /// Retries `send` until its error is not one of `TRANSIENT_ERRORS`.
-    fn call_with_retries<T>(
-        &self,
-        call_with_retries: impl Fn(&mut Client) -> (ErrorCode, T),
-    ) -> (ErrorCode, T) {
+    fn call_with_retries<T>(&self, send: impl Fn(&mut Client) -> (ErrorCode, T)) -> (ErrorCode, T) {
         let mut outcome = None;
         wait_until(|| {
-            let attempt = call_with_retries(&mut Client::new(self.broker));
+            let attempt = send(&mut Client::new(self.broker));
             outcome = Some(attempt).filter(|(error, _)| !TRANSIENT_ERRORS.contains(error));
             outcome.is_some()
         });

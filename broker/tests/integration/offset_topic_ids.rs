@@ -25,7 +25,8 @@ const SETTINGS: [&str; 8] = [
     "low_space_bytes=1MiB",
 ];
 
-/// Commits with a retention time, which needs another record format.
+/// Commits with a retention time. Kafka's record version for such commits has no topic id, so the broker
+/// stores the expiry time in a tagged field instead.
 fn commit_with_retention(client: &mut Client, group: &str, committed_offset: i64) -> ErrorCode {
     let partitions = vec![OffsetCommitRequestPartition { committed_offset, ..Default::default() }];
     let request = OffsetCommitRequest {

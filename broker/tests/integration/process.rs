@@ -258,7 +258,7 @@ fn connections_that_send_garbage_are_closed_and_the_broker_stays_ready() {
     let (_, metrics) = broker.http_get("/metrics");
     let garbage: f64 =
         crate::harness::metric_sum(&metrics, "kafka_server_socket_server_metrics_connection_garbage_total");
-    assert_eq!(garbage, 4.0, "the unknown request type was rejected by its handler\n{metrics}");
+    assert_eq!(garbage, 4.0, "the unknown request type has a valid frame, so it is not counted\n{metrics}");
     assert_eq!(broker.terminate(), Some(0));
 }
 

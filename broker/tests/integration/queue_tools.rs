@@ -53,7 +53,7 @@ fn reject_all(broker: &RunningBroker, copies_records: bool) {
 }
 
 #[test]
-fn a_count_acquires_no_further_records_and_a_release_costs_one_delivery() {
+fn consume_with_count_acquires_no_extra_records_and_a_release_costs_one_delivery() {
     let broker = start(&numbers(1..=4));
     assert_eq!(deliveries(&broker, " --count 2"), json!([[0, 1], [1, 1]]));
     assert_eq!(deliveries(&broker, " --release"), json!([[2, 1], [3, 1]]));

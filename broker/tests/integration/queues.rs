@@ -237,7 +237,7 @@ fn confirmed_acknowledgements_survive_a_crash_and_locks_do_not() {
 }
 
 #[test]
-fn a_limit_holds_across_shards_and_a_lost_connection_releases_its_records() {
+fn max_records_holds_across_shards_and_a_lost_connection_releases_its_records() {
     let broker = start(4, &[]);
     (0..4).for_each(|index| produce(&broker, index, &["a"; 2]));
     for (name, deliveries) in [("a", 1), ("b", 2)] {

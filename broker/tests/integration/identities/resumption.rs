@@ -47,7 +47,8 @@ fn connect(client: &Arc<ClientConfig>, address: SocketAddr) -> StreamOwned<Clien
     StreamOwned::new(session.expect("a session"), socket)
 }
 
-/// The status line of a request to the console, and the kind of handshake.
+/// Sends a request to the console. Returns the start of the response's status line, and the kind of
+/// handshake.
 fn console_login(client: &Arc<ClientConfig>, broker: &RunningBroker) -> (String, Option<HandshakeKind>) {
     let (mut stream, mut status) = (connect(client, broker.admin), [0; 12]);
     stream.write_all(b"GET /v1/session HTTP/1.1\r\nHost: localhost\r\n\r\n").expect("sent");
@@ -157,7 +158,7 @@ fn sessions_are_not_resumed_after_the_crl_or_the_truststore_changes() {
 }
 
 #[test]
-fn a_session_is_not_resumed_after_the_client_certificate_expires() {
+fn resumption_grants_no_access_after_the_client_certificate_expires() {
     let (dir, first, second) = (temp_dir(), authority("first"), authority("second"));
     let (broker, [a, ..]) = start(dir.path(), [&first, &second]);
     let identity = issue(&first, 1, OffsetDateTime::now_utc() + Duration::seconds(8));

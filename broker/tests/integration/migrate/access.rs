@@ -37,7 +37,7 @@ fn selecting_topics_does_not_change_access_to_other_topics() {
 }
 
 #[test]
-fn a_protected_topic_moves_to_a_cluster_without_an_authorizer_only_with_no_access() {
+fn a_protected_topic_moves_to_a_cluster_without_an_authorizer_only_with_the_no_access_flag() {
     let (old, new) = (source(&["payroll"]), RunningBroker::start(&[]));
     brokerctl(&old, "acl add User:ann --topic payroll --operation read", "");
     let migrate = |rest: &str| try_brokerctl(&new, &format!("migrate {rest} --from {}", old.kafka), "");

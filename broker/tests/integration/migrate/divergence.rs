@@ -168,7 +168,7 @@ fn a_running_migration_detects_records_that_were_replaced_while_it_was_disconnec
 fn finish_verifies_what_no_earlier_run_has_verified() {
     let mut clusters = Clusters::start("");
     clusters.migrate("--once --no-check");
-    // Like a copy that release 0.3.0 has continued: it ends with many records that match.
+    // Release 0.3.0 kept copying after a divergence, so its copy can end with many records that match.
     let tail = format!("{}\n", "x".repeat(1000)).repeat(1000);
     clusters.lose_tail(|clusters| clusters.produce(&numbers(201..=250)));
     clusters.produce(&tail);
