@@ -55,7 +55,7 @@ impl<T: Ord + Clone> Timers<T> {
         self.entries.get(timer).map(|entry| entry.deadline_ms)
     }
 
-    /// The time of the next poll, which is at or before the earliest deadline.
+    /// When to call [`Timers::pop_due`] next: at or before the earliest deadline.
     pub fn next_ms(&self) -> Option<MonotonicMs> {
         self.queue.first().map(|(queued_ms, _)| *queued_ms)
     }
