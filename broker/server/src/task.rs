@@ -68,13 +68,13 @@ pub struct ShardTask {
     pub client_metrics: Arc<Collector>,
     /// The state shared with the HTTP threads.
     pub http: Arc<HttpShared>,
-    /// One socket for each listener.
+    /// One socket for each Kafka listener.
     pub kafka_sockets: Vec<TcpListener>,
     /// The socket for other nodes. A standalone node has none.
     pub internal_socket: Option<TcpListener>,
     /// The socket for ZooKeeper clients.
     pub zookeeper_socket: Option<TcpListener>,
-    /// The TLS settings of each listener.
+    /// The TLS settings of each Kafka listener, followed by those of the ZooKeeper port.
     pub listener_tls: Vec<Option<ListenerTls>>,
     /// The threads for long computations.
     pub background: Background,
@@ -82,8 +82,8 @@ pub struct ShardTask {
     pub connection_count: Arc<AtomicUsize>,
     /// The connection limits by client address.
     pub per_ip: Option<Arc<PerIpLimits>>,
-    /// Whether startup fails if the cluster has ACLs but no authorizer. The authorizer is off by default, and
-    /// omitting the setting must not expose a secured cluster.
+    /// Whether startup fails if the cluster has ACLs but no authorizer. Set if the authorizer is off only
+    /// because that is Kafka's default: omitting the setting must not expose a secured cluster.
     pub rejects_unenforced_acls: bool,
     /// Runs in the background once the shard listens.
     pub on_listening: Option<Hook>,
@@ -309,7 +309,7 @@ async fn load(shard: &Rc<Shard>) -> Result<(), Error> {
     Ok(())
 }
 
-/// Kafka's `min.incremental.fetch.session.eviction.ms`.
+/// Kafka's constant `MIN_INCREMENTAL_FETCH_SESSION_EVICTION_MS`.
 const SESSION_EVICTION_MS: i64 = 120_000;
 
 fn session_limits(info: &BrokerInfo) -> SessionLimits {
@@ -348,7 +348,7 @@ fn open_net(shard: &Rc<Shard>, connection_count: Arc<AtomicUsize>) -> Rc<Net> {
         connection_count,
         services,
     );
-    assert!(shard.net.set(net.clone()).is_ok(), "sockets are opened once");
+    assert!(shard.net.set(net.clone()).is_ok(), "the network layer is opened once");
     net
 }
 

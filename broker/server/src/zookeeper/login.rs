@@ -109,8 +109,8 @@ pub fn requires_login(shard: &Shard) -> bool {
         || protocol.has_tls() && shard.live_config().zookeeper.ssl_client_auth == ClientAuth::Required
 }
 
-/// Returns `None` if the certificate cannot be parsed or has expired. A resumed TLS session does not check
-/// the expiry.
+/// Returns `None` if the certificate cannot be parsed or has expired. The expiry is checked here because TLS
+/// skips that check when it resumes a session.
 pub(super) fn certificate_identity(certificate: &[u8]) -> Option<Identity> {
     let is_valid = expires_at_s(certificate)? >= wall_clock_ms().0 / 1000;
     is_valid.then(|| Identity { scheme: "x509", id: Subject::from_der(certificate).name })

@@ -74,7 +74,7 @@ impl ApiSpec {
         matches!(self.key, ApiKey::GetTelemetrySubscriptions | ApiKey::PushTelemetry)
     }
 
-    /// Whether the API needs only Describe or DescribeConfigs permissions.
+    /// Whether the API needs no permission other than Describe and DescribeConfigs. True if it needs none.
     pub fn only_describes(&self) -> bool {
         self.permissions.iter().all(|permission| {
             matches!(permission.operation, Operation::Describe | Operation::DescribeConfigs)
@@ -91,9 +91,9 @@ pub fn is_served_here(shard: &Shard, spec: &ApiSpec) -> bool {
 pub struct Call {
     /// The shard that handles the request, and owns its connection if it has one.
     pub shard: Rc<Shard>,
-    /// `None` for internal requests, such as those forwarded to the active controller.
+    /// `None` for forwarded requests, those from the HTTP layer, and those that a node issues itself.
     pub connection: Option<Rc<Connection>>,
-    /// The broker that received the request from the client.
+    /// The node that received the request from the client.
     pub received_by: BrokerId,
     /// The client's authenticated identity.
     pub session: Arc<Session>,

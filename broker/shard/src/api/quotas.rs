@@ -119,7 +119,7 @@ pub fn charge_request_time(
     i32::try_from(throttle_ms).unwrap_or(i32::MAX)
 }
 
-/// The size limit of a fetch response: the bytes that the client's quota allows in one quota window.
+/// The size limit of a fetch response: the bytes that the client's quota allows in `WINDOW_MS`.
 pub fn max_fetch_bytes(shard: &Shard, session: &Session, client_id: &str) -> usize {
     let image = shard.image();
     let quotas = &image.security().quotas;

@@ -1,4 +1,5 @@
-//! Fetch (key 1): sends record batches from the cache or the segments to the socket, without copying.
+//! Fetch (key 1): sends record batches from the cache, the segments or tiered storage to the socket, without
+//! copying. Before version 4, they are first down-converted to message sets.
 //!
 //! A request below `min_bytes` waits on the shards that own its partitions until appends provide enough data
 //! or `max_wait_ms` expires. A response consists of small encoded headers and the stored batches.
