@@ -60,7 +60,8 @@ pub(super) fn subscription_bytes(topics: impl IntoIterator<Item = impl AsRef<str
     topics.into_iter().map(|topic| 64 + topic.as_ref().len()).sum()
 }
 
-/// The size of a consumer group member's target assignment plus its eventual current assignment.
+/// The size of a consumer group member's target assignment plus its eventual current assignment, or of a
+/// share group member's assignment.
 pub(super) fn assignment_bytes(partitions: usize) -> usize {
     160 * partitions
 }

@@ -29,7 +29,8 @@ use crate::timers::Timer;
 
 const LOGGER: &str = "coord::group::consumer::service";
 
-/// State shared by all consumer groups of a coordinator. None of it is persisted.
+/// State shared by all consumer groups of a coordinator. None of it is persisted. Other group types also use
+/// `topics` and `overrides`.
 #[derive(Debug, Default)]
 pub(crate) struct ConsumerContext {
     topics: Rc<TopicsView>,

@@ -98,7 +98,8 @@ impl RetentionStart {
 }
 
 impl GroupCoordinator {
-    /// Removes expired offsets and unused groups. A full scan may span several ticks.
+    /// Removes expired offsets, unused groups other than share groups, and the share partition state of
+    /// deleted topics. A full scan may span several ticks.
     pub(crate) fn expire_offsets(&mut self) -> Output {
         let mut output = Output::default();
         let mut budget = BatchBudget::default();

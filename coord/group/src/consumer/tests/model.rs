@@ -178,8 +178,8 @@ impl World {
         }
         let mut request = ConsumerGroupHeartbeatRequest {
             instance_id: client.instance.clone().map(Into::into),
-            // Omit the owned partitions while an assignment is unapplied: reporting them would release the
-            // new ones.
+            // Omit the owned partitions until the assignment is applied: the coordinator would regard the
+            // newly assigned partitions, which the list lacks, as revoked.
             topic_partitions: client.assignment.is_none().then(|| by_topic(&client.owned)),
             ..heartbeat_request(&client.id, client.epoch)
         };
