@@ -363,8 +363,8 @@ impl Broker {
         self.info.progress_signals.iter().for_each(|progress_signal| progress_signal.wake());
     }
 
-    /// Waits until every shard has reported `phase`. A stop signal exits immediately before the `Serving`
-    /// phase, and is deferred from that phase on.
+    /// Waits until every shard has reported `phase`. In the phases before `Serving`, a stop signal ends the
+    /// process immediately. From `Serving` on, it is deferred.
     fn wait_for(&mut self, phase: Phase) -> Result<(), Error> {
         let mut pending_shards = self.info.shard_count();
         while pending_shards > 0 {

@@ -167,7 +167,7 @@ fn a_dynamic_default_applies_to_every_topic_immediately_and_survives_kill_9() {
     assert_eq!(config(&mut client, BROKER, "", name), text("900", 3));
     assert_eq!(produce(&mut client, "t", 30, None), too_large);
     create(&mut client, "new", 1);
-    assert_eq!(produce(&mut client, "new", 30, None), too_large, "new topics have it too");
+    assert_eq!(produce(&mut client, "new", 30, None), too_large, "new topics inherit the limit");
 
     for broker in ["1", ""] {
         assert_eq!(alter(&mut client, BROKER, broker, &[(name, DELETE, None)]), ok());
@@ -679,7 +679,7 @@ fn a_feature_level_is_reported_and_updated() {
     assert_eq!(level(&mut client), None);
     let broker = RunningBroker::start_in(broker.kill(), &["--cores", "0"]);
     let mut client = Client::new(&broker);
-    assert_eq!(level(&mut client), None, "it stays off");
+    assert_eq!(level(&mut client), None, "the feature stays disabled after a restart");
     assert_eq!(update(&mut client, "group.version", 1, 1), ErrorCode::NONE);
     assert_eq!(level(&mut client), Some(1));
 }

@@ -41,7 +41,8 @@ pub const USER_REQUEST: u8 = 4;
 
 pub const STATUS_OK: u8 = 0;
 
-/// The maximum size of a response. A larger record batch would be too large to display.
+/// The maximum size of a Kafka response to the HTTP layer (even from the local node) or over these links. A
+/// larger record batch would be too large for the console to display.
 pub const RESPONSE_BYTES_MAX: usize = 64 << 20;
 
 /// Why a request to another node failed.

@@ -1,4 +1,5 @@
-//! A shard's links to the nodes that host the znode tree, each with its send queue.
+//! The links that relay ZooKeeper connections to the node that hosts the znode tree. Both ends of a link have
+//! a send queue.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -15,7 +16,7 @@ const LOGGER: &str = "broker::znodes::relay";
 
 #[derive(Default)]
 pub struct Relays {
-    /// The link to each node.
+    /// The link that this shard has opened to each node.
     pub links: RefCell<BTreeMap<BrokerId, Rc<RelayLink>>>,
 }
 

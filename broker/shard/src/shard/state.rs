@@ -180,7 +180,8 @@ impl Shard {
         BrokerId(self.config().node_id)
     }
 
-    /// This shard's count of the directories in `strays/`.
+    /// The number of partition directories in `strays/`. Only the first shard of a data directory counts
+    /// them; the others return 0.
     pub async fn stray_partitions(self: Rc<Self>) -> usize {
         let Some(store) = self.store.get() else { return 0 };
         // If counting fails, the previous count is returned.
