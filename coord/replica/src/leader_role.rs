@@ -88,8 +88,8 @@ impl Replica {
         })
     }
 
-    /// Reports that the message from [`Replica::next_append`] was not sent, because its batches cannot be
-    /// read at present or it does not fit into the frame. A message remains due.
+    /// Reports that the message from [`Replica::next_append`] was not sent: its batches cannot be read at
+    /// present, it does not fit into the frame, or it would start inside a batch. A message remains due.
     pub fn on_send_failed(&mut self, to: BrokerId) {
         if let State::Leader(leader) = &mut self.state
             && let Some(progress) = leader.follower_mut(to)

@@ -1,4 +1,4 @@
-//! Avro 1.12, with the text and the compatibility verdicts of its Java library.
+//! Avro 1.12. Printed schemas and compatibility results follow its Java library.
 //!
 //! The apache-avro crate drops attributes, ignores aliases in its checker and has another JSON form, so only
 //! its binary codec would be of use.

@@ -129,8 +129,8 @@ impl<'a> Printer<'a> {
 
     fn custom(&self, annotations: &Annotations) -> Members {
         let mut members = self.value(&Json::Object(annotations.custom.clone())).members().to_vec();
-        // With a scale of `2.0`, clients ignore the logical type or fail. As a string, it is not equated with
-        // `2`.
+        // With a scale of `2.0`, clients ignore the logical type or fail. Convert such a number to a string,
+        // so that canonicalization does not equate it with `2`.
         for (key, value) in members.iter_mut().filter(|_| self.form == Form::Canonical) {
             if let ("precision" | "scale", Json::Number(digits)) = (key.as_str(), &*value)
                 && digits.parse::<i64>().is_err()
