@@ -25,7 +25,7 @@ const FIRST_VERSION_WITH_MEMBER_EPOCH: i16 = 9;
 const MAX_PREALLOCATED_RECORDS: usize = 1_024;
 
 impl GroupCoordinator {
-    /// Handles OffsetCommit, versions 2-10. The caller must check that the topics exist and fill in their
+    /// Handles OffsetCommit, versions 0-10. The caller must check that the topics exist and fill in their
     /// ids. The ids are stored so that a recreated topic does not inherit the offsets.
     pub fn offset_commit(
         &mut self,

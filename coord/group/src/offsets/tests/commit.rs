@@ -140,7 +140,7 @@ fn a_recreated_topic_does_not_inherit_offsets() {
     let harness = harness.reloaded();
     assert_eq!(harness.fetch_with_topic_id("topic", old, 0), 42);
     assert_eq!(harness.fetch_with_topic_id("topic", new, 0), -1);
-    assert_eq!(harness.fetch("topic", 0), 42, "a fetch without a topic id matches");
+    assert_eq!(harness.fetch("topic", 0), 42, "a fetch by name matches while the topic is unknown");
 }
 
 fn delete(harness: &mut Harness, topics: &[&str]) -> (ErrorCode, Vec<ErrorCode>) {
