@@ -11,7 +11,8 @@ use uuid::Uuid;
 /// [is busy](Report::is_busy) is retried.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Step {
-    /// Begins a round, and reports the broker's settings.
+    /// Begins a round, and reports the broker's settings and whether there are znodes. It is also sent
+    /// outside of a round to obtain that report, for example before a restore.
     Prepare,
     /// Makes transaction coordinators hold back responses and markers, for at most the given number of
     /// milliseconds.

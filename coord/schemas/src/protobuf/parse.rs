@@ -265,8 +265,8 @@ impl Linker<'_> {
             let name = name.trim_start_matches('.');
             let members = message.field.len() + message.oneof_decl.len() + message.extension.len();
             self.budget.take((1 + members + enum_name_count(&message.enum_type)) * name.len())?;
-            // A map entry type that the text declares explicitly also passes, because its option is not
-            // interpreted yet.
+            // This includes a map entry type that the text declares explicitly, because its `map_entry`
+            // option is not interpreted yet.
             if !message.options.as_ref().is_some_and(|options| options.map_entry()) {
                 self.explicit_messages.insert(name.to_owned());
             }
