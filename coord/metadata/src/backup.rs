@@ -13,7 +13,7 @@ pub struct Backup {
     /// This cluster's id among the backup's successive owners.
     pub owner: u64,
     /// The epoch of the backup lease. It increases with each lease, and has random bits so that clusters
-    /// started from copies of the same disks get different epochs. It is 0 from a takeover until the first
+    /// started from copies of the same disks get different epochs. It is 0 until the current owner's first
     /// lease. A restore point's sequence number is the lease epoch plus the point's metadata offset.
     pub lease_epoch: u64,
     /// The restore in progress, during which only the partitions of the tiered storage catalog serve

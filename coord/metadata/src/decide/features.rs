@@ -34,8 +34,8 @@ impl SupportedFeature {
     }
 }
 
-/// Level 1 allows users, ACLs and quotas in the metadata, and level 2 ACLs for subnets. Kafka has no such
-/// feature, but its clients accept any name.
+/// Level 1 allows users, ACLs, quotas and delegation tokens in the metadata, and level 2 ACLs for subnets.
+/// Kafka has no such feature, but its clients accept any name.
 pub const SECURITY_VERSION: &str = "security.version";
 
 /// The cluster's [`FormatVersion`]. Kafka has no such feature.

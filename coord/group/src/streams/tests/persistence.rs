@@ -69,7 +69,7 @@ fn only_an_empty_group_accepts_a_new_topology() {
     assert_eq!(statuses(&Thread::new("c").heartbeat(h)), [StatusCode::StaleTopology as i8]);
 }
 
-/// Checks the group's type and offset, live and for every extent of compaction.
+/// Checks the group's type, and that its state and offset survive a reload with any log prefix compacted.
 fn assert_restored(h: &Harness, expected: GroupType) {
     assert_eq!(h.coordinator.group(GROUP).map(Group::group_type), Some(expected));
     for prefix in 0..=h.log.len() {
