@@ -73,7 +73,8 @@ pub enum MetadataRecord {
         /// The new value; `None` reverts to the default.
         value: Option<String>,
     },
-    /// A block of producer ids was allocated to a broker.
+    /// A block of producer ids was allocated to a broker. Snapshots, restores and quorum recoveries only set
+    /// `next_producer_id`, and leave the other fields 0.
     ProducerIds {
         /// The broker that gets the block, which ends before `next_producer_id`.
         broker_id: BrokerId,

@@ -108,8 +108,8 @@ impl QuorumMessage {
         matches!(self.raft.get_msg_type(), MessageType::MsgRequestVote | MessageType::MsgRequestPreVote)
     }
 
-    /// Whether the message is a vote or an acknowledgement, which a node that has lost its disk must not
-    /// send.
+    /// Whether the message is a vote or an acknowledgement, which the receiver must ignore if the sender has
+    /// lost its disk.
     pub fn is_response(&self) -> bool {
         matches!(
             self.raft.get_msg_type(),

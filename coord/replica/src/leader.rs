@@ -15,8 +15,8 @@ pub(super) struct Leader {
     pub(super) isr: IsrState,
     /// The log start offset that is sent to followers until they report it.
     pub(super) required_log_start: Offset,
-    /// The log start offset that followers need to join the ISR. It can be below `required_log_start` in a
-    /// tiered log, whose followers may keep uploaded records.
+    /// The lowest log start offset with which a follower may join the ISR. It can be below
+    /// `required_log_start` in a tiered log, whose followers may keep uploaded records.
     pub(super) deleted_end: Offset,
     /// The offset below which records are in tiered storage, so that a new replica need not copy them
     /// (KIP-1023).

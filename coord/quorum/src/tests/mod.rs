@@ -160,7 +160,7 @@ fn a_controller_joins_by_snapshot_is_promoted_and_replaces_the_leader() {
     cluster.isolated = Some(B);
     let pending = cluster.propose(A, 99).unwrap();
     cluster.settle(2);
-    assert!(cluster.applied(A) < pending.index, "both votes are needed now");
+    assert!(cluster.applied(A) < pending.index, "a commit needs both voters now");
     cluster.isolated = None;
     cluster.settle(40);
     assert!(matches!(cluster.change(A, MemberChange::Remove(A)), Err(QuorumError::InvalidChange(..))));

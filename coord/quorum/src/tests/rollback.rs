@@ -7,7 +7,7 @@ use super::schedule::Random;
 
 const SEEDS: u64 = 300;
 
-/// A quorum in which only `intact` still has some committed entries.
+/// A quorum in which some committed entries survive only on `intact`.
 struct RollbackScenario {
     cluster: Cluster,
     random: Random,
