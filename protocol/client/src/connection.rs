@@ -50,8 +50,8 @@ pub struct Connection<S> {
     finalized_features: BTreeMap<String, i16>,
     correlation_id: i32,
     response: Bytes,
-    /// False until a request's response has been read, so that it stays false after an I/O error or a
-    /// cancellation. Also false after a failed re-authentication.
+    /// False from when a request is sent until its response has been read, so that it stays false after an
+    /// I/O error or a cancellation. Also false after a failed re-authentication.
     is_usable: bool,
     has_credentials: bool,
     /// None unless the SASL session expires.

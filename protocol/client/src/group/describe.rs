@@ -258,7 +258,8 @@ pub(super) async fn is_listed(
 ) -> Result<bool, ClientError> {
     let listed =
         connection.call(&ListGroupsRequest { types_filter: vec![kind.into()], ..Default::default() }).await?;
-    // Listing fails if any partition of the node is unavailable, which need not concern this group.
+    // Listing fails if any `__consumer_offsets` partition on the node is unavailable, even one that does not
+    // hold this group.
     Ok(listed.error_code != 0 || listed.groups.iter().any(|listed| listed.group_id == group))
 }
 

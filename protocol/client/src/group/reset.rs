@@ -141,7 +141,7 @@ impl<T: Transport> Client<T> {
         })
     }
 
-    /// Sets the offsets of a group of any type that is known to have no members. An unused id becomes a
+    /// Sets the offsets of a group of any type, after checking that it has no members. An unused id becomes a
     /// consumer group.
     ///
     /// # Errors

@@ -124,7 +124,7 @@ impl<T: Transport> Client<T> {
         .await
     }
 
-    /// Deletes the state of a share group without members for these topics.
+    /// Deletes a share group's state for these topics. The group must have no members.
     pub async fn delete_share_offsets(&self, group: &str, topics: &[&str]) -> Result<(), ClientError> {
         let topics =
             topics.iter().map(|name| DeleteTopic { topic_name: (*name).into(), ..Default::default() });
