@@ -5,8 +5,8 @@ use std::fmt;
 
 /// The name of the cluster resource.
 pub const CLUSTER_NAME: &str = "kafka-cluster";
-/// Matches every resource of a type as a literal resource name, and every principal or host as a principal
-/// name or host.
+/// As a literal resource name, matches every resource of the type. As a principal name or host, matches every
+/// principal or host.
 pub const WILDCARD: &str = "*";
 
 /// Defines an enum with Kafka's wire codes and the names that Kafka's tools use.

@@ -45,8 +45,8 @@ pub fn murmur2(data: &[u8]) -> u32 {
     hash ^ (hash >> 15)
 }
 
-/// A group's partition of `__consumer_offsets`: Kafka's `Utils.abs(groupId.hashCode()) % partitions`. Other
-/// tools compute it too.
+/// The partition of a coordinator's topic for a group id, transactional id or other coordinator key. It must
+/// match Kafka's `Utils.abs(groupId.hashCode()) % partitions`, because external tools compute it too.
 pub fn partition_of_group(group_id: &str, partitions: i32) -> i32 {
     let hash = java_hash(group_id);
     // `i32::MIN.abs()` overflows.

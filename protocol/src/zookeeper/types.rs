@@ -12,7 +12,7 @@ impl ErrorCode {
     pub const OK: ErrorCode = ErrorCode(0);
     /// In a `multi`: the operation was not applied because an earlier one failed.
     pub const RUNTIME_INCONSISTENCY: ErrorCode = ErrorCode(-2);
-    /// The request cannot be decoded.
+    /// A request or response cannot be decoded.
     pub const MARSHALLING_ERROR: ErrorCode = ErrorCode(-5);
     /// The server does not support the operation.
     pub const UNIMPLEMENTED: ErrorCode = ErrorCode(-6);

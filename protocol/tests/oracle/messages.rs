@@ -69,7 +69,7 @@ macro_rules! oracles {
         }
 
         #[test]
-        fn defaults_and_what_may_be_dropped_agree_with_the_oracle_when_versions_change() {
+        fn defaults_and_ignorable_fields_agree_with_the_oracle_across_versions() {
             let mut differences: Vec<String> = Vec::new();
             $(if_in_oracle!($module { crate::gen_values::apart(|| { oracles!(@change differences $module $message); }); });)*
             assert!(differences.is_empty(), "{} differences:\n{}", differences.len(), differences.join("\n"));
