@@ -59,6 +59,7 @@ pub trait Stream {
     /// Receives the next response frame and returns it without its length prefix.
     async fn receive(&mut self, timeout: Duration) -> Result<Bytes, ClientError>;
 
-    /// Reports the throttle time of a response, for a stream that the broker cannot pause.
+    /// Receives the throttle time of each response. A stream without a socket that the broker can mute must
+    /// enforce it itself.
     fn throttled(&mut self, _time_ms: i32) {}
 }

@@ -1,5 +1,5 @@
 //! Fuzzes schema parsing and record conversion under a memory bound. The input is a schema, a zero byte and a
-//! record. An accepted schema must be stored and printed without loss.
+//! record. Printing and reparsing an accepted schema must preserve its record names.
 
 #![no_main]
 

@@ -14,8 +14,8 @@ pub struct EnvironmentInUse {
     pub file: PathBuf,
 }
 
-/// Makes the library read this `krb5.conf`. It takes the path only from the environment, so this fails once
-/// the process has a second thread.
+/// Makes the Kerberos library read this `krb5.conf`. The library takes the path only from the environment,
+/// which cannot be changed safely once the process has a second thread.
 pub fn set_config_file(file: &Path) -> Result<(), EnvironmentInUse> {
     if std::env::var_os(CONFIG_VARIABLE).is_some_and(|current| current == file) {
         return Ok(());

@@ -128,7 +128,7 @@ impl Cluster {
         self.calls.borrow().iter().filter(|call| call.key == key).cloned().collect()
     }
 
-    /// The brokers that received those requests.
+    /// The broker that received each request in [`Cluster::calls`].
     pub(crate) fn receivers(&self, key: ApiKey) -> Vec<i32> {
         self.calls(key).iter().map(|call| call.broker).collect()
     }

@@ -123,8 +123,8 @@ impl<T: Transport> Client<T> {
     pub async fn abort_transaction(&self, plan: &AbortPlan) -> Result<(), AbortError> {
         plan.check()?;
         let OpenTransaction { partition, start_offset, .. } = &plan.transaction;
-        // If it ended before the coordinators were consulted, the marker would abort the producer's next
-        // transaction.
+        // A transaction that ended before the coordinators were consulted appears to hang, and the marker
+        // would abort the producer's next transaction.
         let open = self.open_transactions_in(plan.leader, partition).await?;
         if open.iter().all(|open| open.start_offset != *start_offset) {
             return Err(AbortError::Ended(plan.transaction.clone()));

@@ -31,8 +31,8 @@ impl DecompressionLimit {
 }
 
 impl Default for DecompressionLimit {
-    /// 128 MiB and 2000 times the input: above gzip's possible 1032:1, and a tenth of a second of work at
-    /// most.
+    /// 128 MiB, which takes at most about 0.1 s to decompress, and a ratio of 2000:1, which is above gzip's
+    /// maximum of 1032:1.
     fn default() -> Self {
         Self { max_bytes: 128 << 20, max_ratio: 2000 }
     }
