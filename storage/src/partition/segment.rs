@@ -23,7 +23,7 @@ pub fn parse_file_name(name: &str) -> Option<(Offset, &str)> {
 pub struct SegmentMeta {
     /// The lower bound of the segment's offsets, and the name of its files.
     pub base_offset: Offset,
-    /// The size of the record batches in the file, in bytes.
+    /// The size of the segment's batches in bytes, including those in retained journal files.
     pub size: u64,
     /// The largest record timestamp in milliseconds, or -1 if no record has one. May be `None` after a
     /// restart, until it is loaded on demand.

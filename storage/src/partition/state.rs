@@ -565,7 +565,8 @@ impl LogState {
         self.log.preallocated = self.log.preallocated.min(to);
     }
 
-    /// Records that the oldest unwritten batch was written to the active segment.
+    /// Records that the oldest unwritten batch is now part of the active segment, in the segment's file or in
+    /// a retained journal file.
     pub(crate) fn on_batch_written(&mut self, batch: &TailBatch, producer: Option<&ProducerBatch>) {
         let log = &mut self.log;
         assert!(batch.base_offset >= log.written_end, "batches are written in order");

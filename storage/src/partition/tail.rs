@@ -18,8 +18,8 @@ pub struct TailBatch {
     pub location: u32,
     /// The size in bytes.
     pub size: u32,
-    /// The broker's time at the append, in seconds since the epoch, rounded up. Used for segments whose
-    /// records have no timestamps.
+    /// The broker's time at the append, in seconds since the epoch, rounded up. Used for the age of open
+    /// transactions, and of segments whose records have no timestamps.
     pub appended_s: u32,
 }
 
