@@ -241,8 +241,8 @@ fn aborted_batches_and_unneeded_markers_are_eventually_removed() {
             .all(|batch| !batch.is_control() || marker_is_needed(&remaining, batch.base_offset())),
         "{remaining:?}"
     );
-    let aborted = remaining.iter().filter(|batch| batch.record_count() == 0);
-    assert_eq!(aborted.count(), 0, "no batch is empty");
+    let empty = remaining.iter().filter(|batch| batch.record_count() == 0);
+    assert_eq!(empty.count(), 0, "no batch is empty");
     assert!(disk.files().iter().all(|file| file.extension().is_none_or(|e| e != "txnindex")));
 }
 

@@ -194,7 +194,7 @@ fn crash_cycles_with(
     let mut random = Random(seed);
     let mut operations = 0;
     for cycle in 0..count {
-        let context = format!("seed {seed}, cycle{cycle}, {survival:?}");
+        let context = format!("seed {seed}, cycle {cycle}, {survival:?}");
         if let Some(at) = crash_at(cycle) {
             disk.crash_at(disk.operations() + at);
         }
@@ -236,12 +236,12 @@ fn nothing_acknowledged_is_lost_when_recovery_itself_is_interrupted() {
     }
 }
 
-/// All logs of a round are synced with one `syncfs`.
+/// All logs of a flush round are synced with one `syncfs`.
 fn group_sync_config() -> StoreConfig {
     StoreConfig { group_sync_min_logs: 1, ..small_store_config(0, 1) }
 }
 
-/// A round takes one log, and releases only the commits that the others do not need.
+/// A flush round takes one log, and releases only the commits that the other logs do not need.
 fn partial_rounds_config() -> StoreConfig {
     StoreConfig { max_round_logs: 1, ..group_sync_config() }
 }
@@ -282,7 +282,7 @@ fn group_sync_loses_nothing_when_recovery_itself_is_interrupted() {
     }
 }
 
-/// Most batches are written directly to their segment; logs without such batches use group sync.
+/// Some batches are written directly to their segment; logs without such batches use group sync.
 fn mixed_config() -> StoreConfig {
     StoreConfig { group_sync_min_logs: 1, large_batch_bytes: 1200, ..small_store_config(0, 1) }
 }
@@ -413,7 +413,7 @@ fn recycled_segments_lose_no_data_and_expose_no_stale_data_wherever_the_power_fa
             let mut run = Run::open(&disk, config.clone(), specs.clone()).unwrap();
             for (spec, model) in specs.iter().zip(&mut models) {
                 let log = run.log(spec);
-                model.check(&mut run, &disk, &log, &format!("seed {seed}, cycle{cycle}"));
+                model.check(&mut run, &disk, &log, &format!("seed {seed}, cycle {cycle}"));
             }
             disk.crash_at(disk.operations() + 300 + random.below(1200));
             run_workload(&mut run, &specs, &mut models, &mut random, 200);

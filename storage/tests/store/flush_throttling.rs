@@ -1,4 +1,4 @@
-//! Tests of flusher throttling: its I/O in flight delays the next commit.
+//! Tests of flusher throttling, which is needed because the flusher's I/O in flight delays the next commit.
 
 use crate::harness::*;
 use futures::FutureExt;

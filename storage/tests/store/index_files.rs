@@ -121,7 +121,7 @@ fn indexes_pass_the_checks_of_kafka_dump_log() {
     let (offsets, times) = verify(&disk);
     assert!(offsets > 50 && times > 20, "{offsets} {times}");
 
-    // The second half of a segment is indexed after a restart, and here after a crash.
+    // Indexing of the active segment continues after a clean restart, and then after a crash.
     let mut run = open(&disk);
     let log = run.log(&spec);
     fill(&mut run, &log, 2, 5);

@@ -87,7 +87,7 @@ fn an_unfinished_change_of_shards_writes_no_commit_for_a_moved_partition() {
     let disk = disk.crash(Survival::Nothing, 3);
     let run = Run::open(&disk, small_store_config(0, 1), assigned(&[1])).unwrap();
     assert_eq!(run.log(&assigned(&[1])[0]).offsets().log_end_offset, Offset(8));
-    assert!(!disk.files().iter().any(|path| path.starts_with("/data/shards/1")), "it counts as abandoned");
+    assert!(!disk.files().iter().any(|path| path.starts_with("/data/shards/1")), "the change is abandoned");
 }
 
 #[test]

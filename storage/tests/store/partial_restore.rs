@@ -37,7 +37,7 @@ fn restore(disk: &SimDisk, backup: &[(PathBuf, Vec<u8>)]) {
 }
 
 /// Takes a backup with `early` batches, appends 100 more, deletes the first 60 and restores `shards/`.
-/// Returns the rest.
+/// Returns the disk and the batches that were not deleted.
 fn restore_after_a_deletion(early: u64, is_clean: bool) -> (SimDisk, Vec<Vec<u8>>) {
     let disk = SimDisk::new(1);
     let (mut run, spec) = open(&disk);

@@ -1,4 +1,4 @@
-//! Tests of a follower's log: verbatim appends of the leader's batches, truncations, resets, and power
+//! Tests of a follower's log: verbatim appends of the leader's batches, truncations, log restarts, and power
 //! failures during any of them.
 
 use crate::harness::*;
@@ -347,7 +347,7 @@ impl State {
     }
 }
 
-/// The possible states: only one, unless a crash has interrupted a truncation or reset.
+/// The possible states: only one, unless a crash has interrupted a truncation or a log restart.
 struct Model {
     states: Vec<State>,
 }
@@ -480,7 +480,7 @@ fn crash_cycles(
     let mut random = Random(seed);
     let mut operations = 0;
     for cycle in 0..=count {
-        let context = format!("seed {seed}, cycle{cycle} of {count}, {survival:?}");
+        let context = format!("seed {seed}, cycle {cycle} of {count}, {survival:?}");
         if let Some(at) = crash_at(cycle).filter(|_| cycle < count) {
             disk.crash_at(disk.operations() + at);
         }
@@ -585,7 +585,7 @@ fn a_log_that_is_truncated_within_a_gap_ends_with_a_batch() {
 }
 
 #[test]
-fn a_copy_that_begins_with_a_gap_notices_a_segment_that_is_lost_before_its_first_checkpoint() {
+fn a_replica_that_begins_with_a_gap_notices_a_segment_that_is_lost_before_its_first_checkpoint() {
     let mut restored = 0;
     for operations in 1.. {
         let disk = SimDisk::new(1);
