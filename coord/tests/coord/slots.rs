@@ -150,7 +150,7 @@ fn a_topic_of_a_single_node_is_balanced_for_any_later_number_of_shards() {
 fn slots_begin_with_format_version_2_and_older_partitions_keep_their_shard() {
     let mut cluster = Cluster::new(1, 1, &[8, 8, 8]);
     cluster.create(&["old"], 4, 3);
-    assert!(cluster.image.brokers().all(|broker| broker.shards == 0), "older releases cannot read it");
+    assert!(cluster.image.brokers().all(|broker| broker.shards == 0), "format 1 has no shard count");
     cluster.set_format(2);
     cluster.grow("old", 6);
     let states = &cluster.image.topic("old").unwrap().partitions;

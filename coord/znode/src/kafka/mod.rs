@@ -155,7 +155,7 @@ impl View {
         self.is_watched = true;
     }
 
-    /// The record to append so that a change of the view gets a zxid.
+    /// The no-op record that is appended to give a change of the view a zxid, or to confirm leadership.
     pub fn offset_record(&self) -> ZnodeRecord {
         ZnodeRecord::MetadataOffset(self.image.next_offset())
     }
