@@ -270,7 +270,7 @@ pub(crate) fn api_key(modules: &[Module]) -> String {
             .filter_map(|(api, module)| f(module).map(|value| format!("ApiKey::{} => {value},\n", api.name)))
             .collect()
     };
-    writeln!(out, "/// The APIs of Kafka 4.4, also those whose messages this crate cannot decode.").unwrap();
+    writeln!(out, "/// The APIs of Kafka 4.4, even those without a codec, and this broker's own.").unwrap();
     writeln!(out, "#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]\n#[repr(i16)]")
         .unwrap();
     writeln!(out, "pub enum ApiKey {{").unwrap();
@@ -283,7 +283,7 @@ pub(crate) fn api_key(modules: &[Module]) -> String {
         writeln!(out, "ApiKey::{},", api.name).unwrap();
     }
     writeln!(out, "];").unwrap();
-    writeln!(out, "/// Kafka's name of the API.\npub const fn name(self) -> &'static str {{ match self {{")
+    writeln!(out, "/// The name of the API.\npub const fn name(self) -> &'static str {{ match self {{")
         .unwrap();
     out.push_str(&name_arms(&|module| module.api.as_ref().map(|api| format!("{:?}", api.name))));
     writeln!(out, "}} }}").unwrap();

@@ -53,7 +53,7 @@ fn tags(out: &mut String, message: &Message, s: &Struct) {
                 if !field.ignorable {
                     assert!(
                         field.versions.high >= s.versions.high,
-                        "tagged fields must have an open-ended version range"
+                        "a tagged field must be ignorable or have an open-ended version range"
                     );
                     let before = format!("version < {} && ", field.versions.low);
                     writeln!(out, "{}", reject_non_default(field, s, &before)).unwrap();

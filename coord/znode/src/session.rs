@@ -254,7 +254,8 @@ impl ZnodeCoordinator {
         // Use the validated clock, so that a forward jump of the wall clock does not expire nodes
         // immediately.
         let now_ms = self.now.validated.0;
-        // Skip the nodes that open connections restored last, whose children may be about to be imported.
+        // Skip the nodes most recently restored by connections that are still open: their children may be
+        // about to be imported.
         let restored: BTreeSet<i64> =
             self.clients.values().flat_map(|client| client.restored.zxids()).collect();
         let is_expired = |path: &&Rc<str>| {

@@ -1,5 +1,5 @@
-//! This broker's extensions for a damaged backup or lost topic: verifying a point, restoring a topic,
-//! reclaiming and rebuilding.
+//! This broker's extensions for a damaged backup or lost topic: verifying a restore point, restoring a topic,
+//! reclaiming the backup, listing quarantined objects and rebuilding a tiered log.
 
 use std::ops::Range;
 
