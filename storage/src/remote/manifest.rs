@@ -103,8 +103,8 @@ pub struct Manifest {
     pub tiering_epoch: u64,
     /// The epoch of the leader that last opened the manifest; `UNKNOWN` if none has.
     pub leader_epoch: LeaderEpoch,
-    /// The current writer's fencing token, incremented whenever a leader opens the manifest. Only the current
-    /// writer can change the manifest, and it can add only its own objects to `extents`.
+    /// The current writer's fencing token, incremented whenever a leader opens the manifest or it is cloned.
+    /// Only the current writer can change the manifest, and it can add only its own objects to `extents`.
     pub writer: u64,
     /// Incremented on every update by the writer, but not when the manifest is opened or cloned.
     pub revision: u64,

@@ -1,4 +1,4 @@
-//! Tests of the formats, retention and cache of tiered storage. The simulator tests reads.
+//! Tests of the formats, retention and cache of tiered storage. Reads are tested in the simulator.
 
 use proptest::prelude::*;
 

@@ -309,6 +309,7 @@ impl<D: Disk> LogInner<D> {
     }
 
     /// Records that `batches` are in the active segment, whose file is now at least `file_end` bytes long.
+    /// `file_end` and `written_bytes` are 0 if the batches stay in a retained journal file.
     pub(crate) fn on_written(&self, batches: &[(TailBatch, Bytes)], file_end: u64, written_bytes: usize) {
         let mut state = self.state.borrow_mut();
         for (batch, slice) in batches {
