@@ -53,7 +53,7 @@ pub enum EntryKind {
     /// A reference to a record batch that was durable in its segment before this commit was written. The
     /// payload is its `batch_summary`.
     BatchInSegment = 6,
-    /// Like `Batch`, but preceded by a gap in the offsets, which compaction created on the leader.
+    /// Like `Batch`, but preceded by a gap in the offsets, such as one that compaction left on the leader.
     BatchAfterGap = 7,
 }
 

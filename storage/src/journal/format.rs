@@ -16,7 +16,8 @@
 //!  32   8  file sequence: changes when the file is recycled; the file name is only a hint
 //!  40   8  generation: incremented each time the journal is opened
 //!  48   8  first commit of the generation
-//!  56   8  released: all commits up to this one are in synced segments (when the header was written)
+//!  56   8  released: all commits up to this one were in synced segments or retained files
+//!          when the header was written
 //!  64   8  file size in bytes
 //!  72   4  zero
 //!  76   4  checksum of bytes 0..76
@@ -31,7 +32,7 @@
 //!  40   8  commit sequence
 //!  48   8  generation
 //!  56   8  first commit of the generation: from here on, commits of older generations are stale
-//!  64   8  released: all commits up to this one are in synced segments
+//!  64   8  released: all commits up to this one are in synced segments or retained files
 //!  72   8  synced: all commits up to this one were synced when the header was written
 //!  80   4  length of the entries, with their headers;
 //!          the commit's size is 96 + this, rounded up to blocks with zeros

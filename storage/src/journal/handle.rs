@@ -288,8 +288,8 @@ impl<D: Disk> Journal<D> {
         }
     }
 
-    /// Releases the commits through `up_to`, whose data must be in synced segments. Fully released files are
-    /// recycled.
+    /// Releases the commits through `up_to`, whose data must be in synced segments or retained files. Fully
+    /// released files are recycled.
     ///
     /// # Panics
     /// If `up_to` is not durable yet.

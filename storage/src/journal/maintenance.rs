@@ -82,9 +82,9 @@ pub(super) async fn create<D: Disk>(
 /// commit. A crash in between leaves an outdated or invalid header. Recovery then finds the old commits,
 /// which are known to be released.
 ///
-/// A file that cannot be reused (damaged, of another size, or hard-linked by a backup) is quarantined or
-/// removed only after a replacement exists. The replacement's header marks the old commits as released, so
-/// recovery does not report them as missing.
+/// A file that cannot be reused (damaged, of another size, or hard-linked because it is retained or backed
+/// up) is quarantined or removed only after a replacement exists. The replacement's header marks the old
+/// commits as released, so recovery does not report them as missing.
 ///
 /// After an out-of-space error, `retired` records the progress and can be recycled again.
 pub(super) async fn recycle<D: Disk>(

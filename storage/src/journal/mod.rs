@@ -4,8 +4,8 @@
 //! [`Journal::add_entry`] copies an entry into the open commit. [`Journal::run`] usually writes one commit at
 //! a time: the first entry is written immediately, and entries that arrive meanwhile accumulate in the next
 //! commit (group commit without a timer). Commits are confirmed in order, to the observer and to the waiters
-//! of [`Journal::durable`]. Once all data of the oldest file is in synced segments, the flusher calls
-//! [`Journal::release`] and the file is recycled.
+//! of [`Journal::durable`]. Once all data of the oldest file is in synced segments or
+//! [retained](crate::retained), the flusher calls [`Journal::release`] and the file is recycled or replaced.
 //!
 //! Guarantees: an entry whose commit was confirmed with [`Durability::Sync`] survives any crash, unchanged
 //! and in order, and recovery never finds an entry that was not added. [`Scan`] returns the entries and

@@ -8,7 +8,7 @@
 //!
 //! - **Stale** commits were left by a crash and superseded: their sequence is at or above the first commit of
 //!   a later generation.
-//! - **Released** commits, according to any header, are in synced segments.
+//! - **Released** commits, according to any header, are in synced segments or retained files.
 //! - The others must follow the last released commit without a gap. If a later commit's header shows that a
 //!   missing commit had been synced, the gap is **damage**: acknowledged data is lost. Any other gap is the
 //!   end of the journal: the commits after it were written but not synced when power was lost. (With "sync"
@@ -263,7 +263,7 @@ impl<D: Disk> Scan<D> {
         &self.damage
     }
 
-    /// All commits up to this one are in synced segments, and are skipped.
+    /// All commits up to this one are in synced segments or retained files, and are skipped.
     pub fn released(&self) -> CommitSeq {
         self.released
     }

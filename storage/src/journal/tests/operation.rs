@@ -164,7 +164,7 @@ fn a_new_file_is_zero_filled_only_until_the_ring_needs_it() {
         .expect("invariants hold");
         writes.get()
     };
-    assert!(writes_for_third_file(FILE_BYTES / 16 * 9) > 30, "256 KiB each");
+    assert!(writes_for_third_file(FILE_BYTES / 16 * 9) > 30, "zero-filling takes one write per 256 KiB");
     assert_eq!(writes_for_third_file(FILE_BYTES / 4 * 3), 2, "the commit and the new file's header");
 }
 
