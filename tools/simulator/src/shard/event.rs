@@ -27,7 +27,7 @@ pub(crate) enum Event {
     Send(Address, Message),
     /// The store has opened. Carries the recovered logs, until `Machine::next_event` takes them.
     Opened(Vec<(TopicIdPartition, LogContent)>),
-    /// A log was created with this content.
+    /// A log was created, restored from the bucket, or restarted at its tiered end. Carries its content.
     Created(TopicIdPartition, LogContent),
     /// A log is about to be deleted.
     Deleted(TopicIdPartition),

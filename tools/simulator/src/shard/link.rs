@@ -236,8 +236,8 @@ impl Links {
         link
     }
 
-    /// Handles a message on a link. If it opens a new link, returns the link with its purpose and its local
-    /// number.
+    /// Handles a message on a link. If it opens a new link, returns the link with its purpose and the
+    /// count of links that this incarnation has accepted.
     pub(crate) fn on_message(
         &self,
         from: BrokerId,

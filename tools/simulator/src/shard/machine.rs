@@ -338,7 +338,7 @@ impl Machine {
         let previous = std::mem::take(&mut self.models);
         for (id, content) in found {
             let log = self.incarnation().shard.store.get().and_then(|store| store.partition(&id));
-            // A restored or cloned log is added to the model only once it is fully loaded.
+            // Do not compare a restored or cloned log: its model is set only once it is fully loaded.
             let is_loading = self.bucket.is_some()
                 && log.as_ref().is_none_or(|log| log.topic().starts_with(CLONE_PREFIX))
                 || self.shard().metadata.image.current().restoring().is_some();
