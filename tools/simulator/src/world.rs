@@ -197,7 +197,7 @@ impl World {
                 1_000 + i64::from(first_id) + number as i64,
                 number,
                 profile.produce_interval_us,
-                // The first partition has two producers.
+                // Producers 0 and 3 share the first partition, and do not go idle early.
                 profile.idle_from_us.filter(|_| number % 3 != 0),
             )));
         }

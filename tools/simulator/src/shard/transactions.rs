@@ -71,7 +71,7 @@ impl TransactionHost for Shard {
         Fut: Future<Output = R> + 'static,
         R: Send + 'static,
     {
-        // There is only one shard. Order-sensitive work is done when `f` returns.
+        // There is only one shard. `f` does its order-sensitive work before it returns.
         f(self)
     }
 

@@ -112,8 +112,8 @@ impl ZnodeHistory {
         Ok(())
     }
 
-    /// Sets the earliest time at which a session may expire: after each response from the leader, or to 0
-    /// when the client closes the session.
+    /// Sets the earliest time at which a session may expire. The client extends it on each response from the
+    /// leader, and sets it to 0 when it closes the session.
     pub(crate) fn set_earliest_expiry(&mut self, session: i64, until_us: u64) {
         self.earliest_expiry_us.insert(session, until_us);
     }
