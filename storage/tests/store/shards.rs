@@ -47,7 +47,7 @@ fn partitions_keep_all_records_when_the_number_of_shards_changes() {
         for (p, spec) in specs.iter().enumerate() {
             let run = &mut runs[p % shards as usize];
             let log = run.log(spec);
-            assert_eq!(run.read_all(&log, Offset(0), 3000), expected[p], "round{round}, partition {p}");
+            assert_eq!(run.read_all(&log, Offset(0), 3000), expected[p], "round {round}, partition {p}");
             for i in 0..10 + round as u64 * 7 {
                 let options = BatchOptions {
                     producer_id: 5,

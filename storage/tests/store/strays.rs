@@ -74,7 +74,7 @@ fn a_new_topic_does_not_delete_the_unknown_one_whose_name_it_takes() {
             Run::open(&disk, unknown(), Vec::from_iter(is_assigned_at_start.then(|| new.clone()))).unwrap();
         let log = run.pool.run_until(run.store.create_partition(new)).unwrap();
         assert_eq!((log.offline_reason(), log.offsets().log_end_offset.0), (None, 0));
-        assert_eq!(stray_records(&disk), RECORDS + 1, "one more follows the flush");
+        assert_eq!(stray_records(&disk), RECORDS + 1, "one was appended after the flush");
     }
 }
 

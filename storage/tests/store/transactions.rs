@@ -259,9 +259,9 @@ fn a_producer_with_an_open_transaction_does_not_expire() {
     produce(&log, data(8, 0, 0, false), 1).unwrap();
     all_durable(&mut run);
     let mut producers_at = |ms: i64| {
-        let proven = ValidatedWallClockMs(NOW);
-        run.pool.run_until(run.store.tick(MonotonicMs(NOW + ms), proven)).unwrap();
-        run.pool.run_until(run.store.enforce_retention(proven)).unwrap();
+        let wall_clock = ValidatedWallClockMs(NOW);
+        run.pool.run_until(run.store.tick(MonotonicMs(NOW + ms), wall_clock)).unwrap();
+        run.pool.run_until(run.store.enforce_retention(wall_clock)).unwrap();
         log.producers().iter().map(|state| state.producer_id.0).collect::<Vec<_>>()
     };
     assert_eq!(producers_at(0), [7, 8]);
@@ -310,7 +310,7 @@ fn truncating_a_marker_reopens_its_transaction() {
         }
         log.advance_high_watermark(Offset(high_watermark));
         run.pool.run_until(run.store.truncate_to(&spec.id(), Offset(4))).unwrap();
-        assert_eq!(log.open_transaction(ProducerId(7)), None, "the second one is gone");
+        assert_eq!(log.open_transaction(ProducerId(7)), None, "the second transaction is gone");
         run.pool.run_until(run.store.truncate_to(&spec.id(), Offset(3))).unwrap();
         for _ in 0..2 {
             let log = run.log(&spec);

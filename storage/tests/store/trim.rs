@@ -214,7 +214,7 @@ fn a_log_may_use_the_reserve_until_it_is_needed_for_acknowledged_data() {
         run.pool.run_until(run.store.tick(MonotonicMs(NOW), ValidatedWallClockMs(NOW))).unwrap();
         run.store.writable().is_ok()
     };
-    // The harness has a limit of 1 MiB.
+    // The reserve (`low_space_bytes`) is 1 MiB.
     assert!(!with_free_space(700 << 10), "other logs are rejected");
     append(&log, &bytes).unwrap();
     assert!(!with_free_space(500 << 10));
@@ -365,7 +365,7 @@ fn free_space_is_measured_between_ticks_under_load() {
     while run.store.writable().is_ok() {
         run.append_durably(&log, &bytes);
         appended += bytes.len();
-        assert!(appended <= 512 << 10, "half of the reserve");
+        assert!(appended <= 512 << 10, "appends stop before half of the reserve is used");
     }
 }
 

@@ -67,7 +67,7 @@ fn a_read_of_truncated_records_leaves_no_stale_cursor() {
 }
 
 #[test]
-fn a_log_that_is_reset_during_a_read_does_not_write_to_its_old_file() {
+fn a_log_that_is_restarted_during_a_read_does_not_write_to_its_old_file() {
     let config = Rc::new(LogConfig { segment_bytes: 1 << 20, ..small_log_config() });
     for seed in storage::sweep::seeds(0..60) {
         let disk = SimDisk::new(seed);

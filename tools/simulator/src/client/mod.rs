@@ -53,7 +53,7 @@ pub(crate) struct ClientEnv<'a> {
     pub requests: &'a mut Vec<(BrokerId, u64, Request)>,
     /// Requests that later ones may overtake. The first element is the delay in µs.
     pub delayed_requests: &'a mut Vec<(u64, BrokerId, u64, Request)>,
-    /// The current connection id of each broker, or `None` if it is down.
+    /// The incarnation of each broker's process, which serves as its connection id, or `None` if it is down.
     pub connections: &'a [Option<u64>],
     /// The number of brokers, for bootstrapping.
     pub broker_count: i32,

@@ -1,5 +1,5 @@
-//! A consumer with `isolation.level=read_committed`. It starts at a random offset, filters aborted records
-//! like a real client, and occasionally seeks to another random offset.
+//! A consumer with `isolation.level=read_committed`. It starts at a random offset, and occasionally seeks to
+//! another. The oracle filters aborted records from the responses as a real client would.
 
 use std::collections::BTreeMap;
 
