@@ -72,9 +72,9 @@ pub enum CommitEvent<'a> {
 pub struct StoreConfig {
     /// The data directory that holds this shard. Other shards may share it.
     pub data_dir: PathBuf,
-    /// The index of this shard.
+    /// The index of this shard among the shards of `data_dir`.
     pub shard: u32,
-    /// The number of shards.
+    /// The number of shards in `data_dir`.
     pub shards: u32,
     /// The I/O limits shared with the other shards on the disk. With `None`, the shard has its own.
     pub device: Option<Arc<Device>>,
@@ -252,9 +252,10 @@ pub struct StoreStats {
     pub appended_bytes: u64,
     /// Flush rounds completed.
     pub flush_rounds: u64,
-    /// Bytes of batches written to segment files.
+    /// Bytes of batches added to segments, including `direct_bytes` and `retained_bytes`.
     pub flushed_bytes: u64,
-    /// Bytes physically written to segments. A segment's last block counts each time it is written.
+    /// Bytes physically written to segments by flushes, direct writes and drains. A segment's last block
+    /// counts each time it is written.
     pub segment_written_bytes: u64,
     /// Bytes of batches written directly to segments, bypassing the journal.
     pub direct_bytes: u64,

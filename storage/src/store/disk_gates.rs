@@ -27,7 +27,7 @@ const FREQUENT_COMMITS_MIN: u32 = 20;
 /// After waiting this many ticks for a permit of the [`Device`], an operation proceeds without one.
 const DEVICE_TIMEOUT_TICKS: u64 = 2;
 
-/// Admission control for the disk I/O of readers, the flusher and compaction.
+/// Admission control for the disk I/O of readers, the flusher and other background tasks.
 #[derive(Debug)]
 pub(crate) struct DiskGates {
     reads: ByteGate,
@@ -94,7 +94,7 @@ impl DiskGates {
         IoPermit { _shard: shard, _device: self.device_permit(|device| &device.reads, bytes, || false).await }
     }
 
-    /// Waits until the flusher, compaction or repair may write `bytes` to a segment.
+    /// Waits until the flusher, a drain, compaction or repair may write `bytes` to a segment.
     pub(crate) async fn write(&self, bytes: usize) -> IoPermit<'_> {
         // Under pressure, writes ignore the window. They do not count as waiters, or their high latency would
         // become the window's baseline.

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! transactions = producers u32 × {id i64, state},
-//!                undo u32 × {offset i64, id i64, was known u8, [producer, state]},
+//!                undo u32 × {offset i64, id i64, has previous state u8, [producer, state]},
 //!                aborted u32 × {id i64, first offset i64, marker's offset i64, last stable offset i64}
 //! state        = coordinator epoch i32 (-1 none), transaction start i64 (-1 none),
 //!                last offset i64, last timestamp i64

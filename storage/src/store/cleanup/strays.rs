@@ -111,8 +111,8 @@ impl<D: Disk> ShardStore<D> {
         self.shared.stray_partitions.get()
     }
 
-    /// Recounts the data directory's strays, which an operator may have deleted. Does nothing except on
-    /// shard 0.
+    /// Recounts the data directory's strays, which an operator may have deleted. Does nothing except on that
+    /// directory's first shard.
     ///
     /// # Errors
     /// [`StorageError::Disk`].

@@ -8,7 +8,8 @@ use crate::{
 };
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The last large batch and the last deletion of each partition, among the commits that will be replayed.
+/// The last large batch, the last deletion and the end offset of each partition, among the commits that will
+/// be replayed.
 #[derive(Debug, Default)]
 pub(crate) struct JournalSummary {
     /// The commit that references the batch, and the batch's end offset.
