@@ -40,7 +40,7 @@ pub struct TieringConfig {
 pub struct LogConfig {
     /// `segment.bytes`: a segment is rolled before it exceeds this size.
     pub segment_bytes: u64,
-    /// `segment.ms`: a segment whose first record is older than this is rolled.
+    /// `segment.ms`: a segment is rolled when a new batch is more than this much newer than its first.
     pub segment_ms: i64,
     /// `segment.jitter.ms`: the maximum jitter subtracted from `segment_ms`, so that segments do not all roll
     /// together.

@@ -1,4 +1,5 @@
-//! Locks a data directory and checks its format version. This runs once at startup, before any shard.
+//! Locks a data directory, and checks and raises its format version. The broker opens each directory at
+//! startup, before any shard runs.
 
 use std::{
     ffi::OsStr,

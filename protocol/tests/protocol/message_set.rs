@@ -151,7 +151,7 @@ fn uncompressed_messages_are_encoded_as_kafka_python_does() {
 }
 
 #[test]
-fn every_flipped_bit_of_a_message_set_is_detected() {
+fn corruption_and_truncation_of_a_message_set_are_detected() {
     for (_, set) in WRITTEN_BY_KAFKA_PYTHON {
         let good = hex(set);
         for position in 8..good.len() {

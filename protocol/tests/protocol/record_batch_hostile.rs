@@ -149,7 +149,7 @@ fn malformed_record_fields_report_the_specific_fault() {
 }
 
 #[test]
-fn iterating_finds_the_same_faults_as_validation() {
+fn iterating_over_malformed_records_ends_after_one_error() {
     let bad: [&[u8]; 5] = [
         &[1, 0, 0, 0, 1, 1, 0],
         &[14, 0, 0, 0, 1, 1, 0],

@@ -340,9 +340,9 @@ fn a_compacted_batch_keeps_offsets_and_sequences_and_may_be_empty() {
         );
         assert_eq!(empty.compression(), Ok(Compression::None));
 
-        let follower = ValidationLimits { origin: Origin::Replication, ..ValidationLimits::default() };
-        validate(&some, &follower, NOW_MS).unwrap();
-        validate(&none, &follower, NOW_MS).unwrap();
+        let replicated = ValidationLimits { origin: Origin::Replication, ..ValidationLimits::default() };
+        validate(&some, &replicated, NOW_MS).unwrap();
+        validate(&none, &replicated, NOW_MS).unwrap();
         assert_eq!(RecordIter::new(&empty, empty.payload()).count(), 0);
         let mut produced = none.to_vec();
         assign(&mut produced, 0, -1, None);

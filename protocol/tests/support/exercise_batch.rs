@@ -8,8 +8,8 @@ use protocol::records::{
 const NOW_MS: i64 = 1_700_000_000_000;
 const MAX_BYTES: usize = 1 << 20;
 
-/// Parses and validates `bytes` in every way that the broker does, and checks the invariants of accepted
-/// batches. Also tries them with a corrected CRC, because random input would hardly ever pass that check.
+/// Parses `bytes`, validates them for every origin, and checks the invariants of accepted batches. Also tries
+/// them with a corrected CRC, because random input would hardly ever pass that check.
 pub(crate) fn exercise_batch(bytes: &[u8]) {
     for batch in iter_batches(bytes).allow_truncated_tail().flatten() {
         read_records(&batch);
@@ -44,11 +44,11 @@ fn check_valid(bytes: &[u8], validated: &ValidatedBatch, origin: Origin) {
     let mut assigned = bytes.to_vec();
     validated.assign(&mut assigned, 1 << 40, 3, None);
     let replicated = ValidationLimits { origin: Origin::Replication, ..ValidationLimits::default() };
-    let again = validate(&assigned, &replicated, NOW_MS).expect("an assigned batch is valid for a follower");
+    let again = validate(&assigned, &replicated, NOW_MS).expect("an assigned batch can be copied");
     assert_eq!(again.max_timestamp, validated.max_timestamp);
     if origin != Origin::Replication {
         validated.assign(&mut assigned, 1 << 40, 3, Some(NOW_MS));
-        validate(&assigned, &replicated, NOW_MS).expect("a LogAppendTime batch is valid for a follower");
+        validate(&assigned, &replicated, NOW_MS).expect("a LogAppendTime batch can be copied");
     }
 }
 

@@ -103,8 +103,8 @@ impl Gen {
         if self.below(3) == 0 { None } else { Some(value(self)) }
     }
 
-    /// Tagged fields after the `known` ones. They start at the next tag, which a field missing from the
-    /// schema would have.
+    /// Unknown tagged fields. They start at tag `known`, the first unused one, so that they collide with any
+    /// field that the oracle has and our schema lacks.
     pub(crate) fn tagged_fields(&mut self, known: u32) -> TaggedFields<'static> {
         let mut fields = TaggedFields::default();
         if self.unknown_tags && self.below(3) == 0 {

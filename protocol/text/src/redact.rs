@@ -75,7 +75,7 @@ pub fn unknown_name(text: &str) -> String {
     let has_separator = name.starts_with(char::is_alphabetic)
         && name.contains('_')
         && text[name.len()..].starts_with([':', ' ', '\t']);
-    // Unlike in `secret_name_end`, a correctly spelled name counts anywhere, and whatever follows it.
+    // Unlike in `secret_name_end`, a correctly spelled name counts anywhere, regardless of what follows it.
     let whole = normalized(&text);
     let end = whole.char_indices().map(|(end, _)| end).find(|end| is_secret(&whole[..*end]));
     let end = end.or_else(|| secret_name_end(&text));
@@ -169,7 +169,7 @@ fn secret_name_end(text: &str) -> Option<usize> {
     {
         return Some(name.len());
     }
-    // Only this ending is searched inside a name: `bootstrap_servers` starts like `bootstrap_users`.
+    // Only `_password` is searched for inside a name: `bootstrap_servers` starts like `bootstrap_users`.
     // A password may follow without any separator, but a further word continues the name: `--password-file`.
     let (_, end) = (0..name.len()).filter_map(|end| Some((typos(end, "_password")?, end))).min()?;
     (!name[end..].starts_with('_')).then_some(end)

@@ -3,8 +3,8 @@
 //!
 //! - `ciphers`: the crypto provider and its cipher suites;
 //! - `session`: a sans-I/O client or server session; `diagnosis`: explanations of session errors;
-//! - `stores`: reads keystores and truststores; `version1`: X.509 version 1 certificates; `der`: their
-//!   encoding;
+//! - `stores`: reads keystores and truststores; `version1`: X.509 version 1 certificates; `der`: splits
+//!   and builds DER elements;
 //! - `trusted`: the trust rules for one truststore entry; `truststore`: verification of client certificates;
 //! - `subject`: the distinguished name of a certificate, formatted as Java does.
 

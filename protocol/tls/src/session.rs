@@ -1,7 +1,7 @@
 //! A sans-I/O TLS session for clients and servers. It decrypts received bytes and encrypts plaintext into
 //! records.
 //!
-//! Records are decrypted in place in the receive buffer. Only a partial record, of at most 16 KiB, is
+//! Records are decrypted in place in the receive buffer. Only an incomplete record or handshake message is
 //! buffered between receives.
 
 use rustls::client::{ClientConnectionData, UnbufferedClientConnection};

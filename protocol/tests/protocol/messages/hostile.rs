@@ -30,7 +30,7 @@ const HUGE: [&[u8]; 5] = [
 macro_rules! attacks {
     ($($kind:tt, $module:ident, $message:ident, $key:literal, $low:literal, $high:literal;)*) => {
         #[test]
-        fn a_huge_length_anywhere_in_any_message_allocates_next_to_nothing() {
+        fn a_huge_length_anywhere_in_any_message_stays_within_the_bound() {
             $(crate::gen_values::apart(|| for version in messages::$module::$message::VERSIONS {
                 let value: messages::$module::$message = Generate::generate(&mut Gen::new(3), version);
                 let honest = encode(&value, version);
@@ -56,7 +56,7 @@ macro_rules! attacks {
         }
 
         #[test]
-        fn random_and_damaged_frames_never_panic_and_what_they_mean_survives() {
+        fn random_and_damaged_frames_never_panic_and_decoded_ones_round_trip() {
             $(crate::gen_values::apart(|| for version in messages::$module::$message::VERSIONS {
                 let mut g = Gen::new(version as u64);
                 for round in 0..60u64 {

@@ -6,7 +6,7 @@ use protocol::{DecodeError, Decoder, EncodeError, Encoder, Message, messages};
 macro_rules! round_trips {
     ($($kind:tt, $module:ident, $message:ident, $key:literal, $low:literal, $high:literal;)*) => {
         #[test]
-        fn what_is_written_is_read_again_in_every_version() {
+        fn every_message_round_trips_in_every_version() {
             $(crate::gen_values::apart(|| for version in messages::$module::$message::VERSIONS {
                 for seed in 0..10 {
                     let value: messages::$module::$message = Generate::generate(&mut Gen::new(seed), version);
@@ -26,7 +26,7 @@ macro_rules! round_trips {
         }
 
         #[test]
-        fn a_frame_cut_anywhere_is_refused() {
+        fn a_truncated_message_is_rejected() {
             $(crate::gen_values::apart(|| for version in messages::$module::$message::VERSIONS {
                 let value: messages::$module::$message = Generate::generate(&mut Gen::new(7), version);
                 let mut e = Encoder::new();

@@ -33,8 +33,8 @@ pub(super) fn parse(bytes: &[u8], password: Option<&str>, purpose: Purpose<'_>) 
     Ok(Store { certificates: certificates.collect(), keys: keys(&archive) })
 }
 
-/// Decrypts an `EncryptedPrivateKeyInfo` as the only entry of a store (RFC 7292). The PKCS#8 libraries lack
-/// PBE-SHA1-3DES, which Kafka's users have because older JDKs lack PBES2.
+/// Decrypts an `EncryptedPrivateKeyInfo` by wrapping it in a PKCS#12 store (RFC 7292). The PKCS#8 libraries
+/// lack PBE-SHA1-3DES, which keys made for Kafka use because older JDKs lack PBES2.
 pub(super) fn decrypt_key(
     encrypted: &[u8],
     password: &str,

@@ -36,7 +36,7 @@ impl fmt::Display for Source<'_> {
 pub(super) enum Purpose<'a> {
     /// The trusted entries. The JDK trusts only the first certificate of a key's chain.
     Trust,
-    /// All certificates, and the keys, which may have this password.
+    /// All certificates, and the keys. The field is the password of encrypted keys.
     Identity(Option<&'a str>),
 }
 
