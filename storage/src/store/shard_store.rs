@@ -538,7 +538,8 @@ impl<D: Disk> ShardStore<D> {
     }
 
     /// Commits a change of the number of shards, removes the old generation, and starts to accept appends.
-    /// Call it on every shard once all stores are open, first on shard 0, which does the work.
+    /// Call it on every shard once all stores are open, first on the data directory's shard 0, which does the
+    /// work.
     ///
     /// # Errors
     /// [`StorageError::Disk`]: the next start repeats the migration, unless the layout file was already

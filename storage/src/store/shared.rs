@@ -392,7 +392,8 @@ impl<D: Disk> Shared<D> {
         cache_ratio.max(ring_ratio).max(ready_ratio)
     }
 
-    /// Accounts for a segment write, and credits it to the throttle.
+    /// Accounts for `bytes` of batches that were added to a segment, and credits them to the throttle.
+    /// `written_bytes` is the size of the disk write, or 0 if the batches stay in a retained file.
     pub(crate) fn on_segment_write(&self, bytes: usize, written_bytes: usize) {
         add(&self.counters.flushed_bytes, bytes as u64);
         add(&self.counters.segment_written_bytes, written_bytes as u64);

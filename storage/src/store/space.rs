@@ -11,8 +11,8 @@ use std::{cell::Cell, pin::pin, rc::Rc};
 
 const LOGGER: &str = "storage::store::shard_store";
 
-/// The measurement interval, summed over the shards of a disk, is `low_space_bytes` divided by this value.
-/// Appends block after twice the interval.
+/// The measurement interval, summed over the shards of a data directory, is `low_space_bytes` divided by this
+/// value. Appends block after twice the interval.
 const RESERVE_DIVISOR: u64 = 8;
 /// The interval is at least the free space above `low_space_bytes` divided by this value.
 const HEADROOM_DIVISOR: u64 = 64;

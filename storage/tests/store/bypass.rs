@@ -92,7 +92,7 @@ fn pipelined_batches_are_written_once_across_segment_rolls_and_flushes() {
 }
 
 #[test]
-fn a_log_switches_between_the_paths_with_its_load() {
+fn a_log_switches_between_the_journal_and_direct_writes_with_its_load() {
     let disk = SimDisk::new(2);
     let mut producer = Producer::new(&disk, config(JournalBypass::Always), 2);
     for _ in 0..2 {
@@ -105,7 +105,7 @@ fn a_log_switches_between_the_paths_with_its_load() {
 }
 
 #[test]
-fn format_version_1_and_the_setting_keep_small_batches_in_the_journal() {
+fn small_batches_stay_in_the_journal_in_format_version_1_and_with_bypass_off_or_auto() {
     let old = StoreConfig { format_version: FormatVersion::V1, ..config(JournalBypass::Always) };
     for config in [old, config(JournalBypass::Off), config(JournalBypass::Auto)] {
         assert_eq!(Producer::new(&SimDisk::new(4), config, 1).produce(50, 5, VALUE_BYTES), 0.0);
@@ -116,7 +116,7 @@ fn format_version_1_and_the_setting_keep_small_batches_in_the_journal() {
 fn a_tiny_batch_that_fills_the_last_block_of_a_checkpointed_segment_is_recovered() {
     let disk = SimDisk::new(5);
     let mut producer = Producer::new(&disk, config(JournalBypass::Always), 1);
-    // Less than a block of the segment is left.
+    // Fill the segment until less than a block is left.
     while producer.expected[0].len() < (2 << 20) - 200_000 {
         producer.produce(5, 5, VALUE_BYTES);
     }

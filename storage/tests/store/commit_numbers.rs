@@ -21,7 +21,7 @@ fn append_records(run: &mut Run, count: u64) {
     }
 }
 
-/// A disk after a power failure, with a log that was truncated to offset 3 in the tenth commit.
+/// A disk after a power failure, with a log that was truncated to offset 3 after the tenth commit.
 fn truncated(durability: Durability) -> SimDisk {
     let disk = SimDisk::new(1);
     let config = StoreConfig { durability, ..small_store_config(0, 1) };

@@ -67,8 +67,8 @@ async fn process_files<D: Disk>(
 }
 
 impl<D: Disk> ShardStore<D> {
-    /// Copies everything in retained files to segments. For tests and tools; the store does so automatically
-    /// when the disk has spare bandwidth.
+    /// Copies everything in retained files to segments. For tests; the store does so automatically when the
+    /// disk has spare bandwidth.
     ///
     /// # Errors
     /// The disk fails or is full.

@@ -22,8 +22,9 @@
 //! [`JournalBypass::Always`](crate::store::JournalBypass). They wait until the previous commit is durable,
 //! and are then copied into one write per log: group commit for segments.
 //!
-//! Batches of compacted topics always go through the journal, and so do batches with
-//! [`Durability::Write`](crate::journal::Durability::Write) that fit in a regular journal file.
+//! Batches of compacted topics always go through the journal, and so do batches that fit in a regular journal
+//! file if they have [`Durability::Write`](crate::journal::Durability::Write) or the active segment has
+//! [holes](crate::retained).
 //!
 //! The file system limits the throughput. The blocks of a new segment are preallocated, but each sync must
 //! record that they now hold data. Such writes are about 0.6 times as fast as overwrites, as in the journal
