@@ -13,7 +13,8 @@ pub enum AppendError {
     /// The partition is deleted, being deleted, or sealed for a move to another data directory.
     #[error("the partition has been deleted")]
     Deleted,
-    /// The partition is damaged and awaits repair, or is still being loaded from tiered storage.
+    /// The partition is damaged, was taken offline after a failure, or is still being loaded from tiered
+    /// storage.
     #[error("the partition is offline: {0}")]
     Offline(Rc<str>),
     /// The log is being truncated to follow a new leader.
@@ -141,7 +142,8 @@ pub enum ReadError {
     /// DeleteRecords with this error.
     #[error("the partition has been deleted")]
     Deleted,
-    /// The partition is damaged, or is still being loaded from tiered storage.
+    /// The partition is damaged, was taken offline after a failure, or is still being loaded from tiered
+    /// storage.
     #[error("the partition is offline: {0}")]
     Offline(Rc<str>),
     /// This replica has lost the records from `first` to `last`.

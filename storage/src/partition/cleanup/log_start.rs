@@ -1,4 +1,5 @@
-//! Advances the log start offset, for DeleteRecords and retention.
+//! Advances the log start offset for DeleteRecords, retention and followers, and applies the retention policy
+//! to a log.
 
 use super::retention::{RetentionDecision, RetentionInput};
 use crate::config::LogConfig;

@@ -152,8 +152,8 @@ pub(crate) fn is_log_specific(error: &StorageError) -> bool {
 }
 
 impl LogState {
-    /// Whether a pass may start. False during a restore, and while the log has a
-    /// [`Cut`](crate::partition::Cut).
+    /// Whether a pass may start. False during a restore, while a leader's log awaits comparison with the
+    /// tiering catalog, and while the log has a [`Cut`](crate::partition::Cut).
     pub(crate) fn may_begin_pass(&self) -> bool {
         self.is_compacted() && self.upload_limit().is_none() && !self.is_unverified()
     }
