@@ -142,18 +142,6 @@ impl GroupCoordinator {
         }
     }
 
-    /// Fails all pending requests with `code` before the coordinator is unloaded.
-    pub fn resign(&mut self, code: ErrorCode) -> Output {
-        let mut output = Output::default();
-        for group_id in self.groups.keys().cloned().collect::<Vec<_>>() {
-            output.extend(self.classic_operation(&group_id, |operation, _| {
-                operation.fail_waiting_joins(code);
-                operation.fail_waiting_syncs(code);
-            }));
-        }
-        output
-    }
-
     pub(super) fn advance_clock(&mut self, now: Now) {
         debug_assert!(now.monotonic >= self.now.monotonic, "the monotonic clock went backwards");
         self.now = now;

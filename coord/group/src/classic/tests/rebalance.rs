@@ -172,13 +172,3 @@ fn a_restart_during_a_rebalance_restores_the_last_generation() {
     assert_eq!((reloaded.state(), reloaded.classic(GROUP).generation_id()), (ClassicGroupState::Stable, 1));
     assert_eq!(reloaded.heartbeat(&ids[1]), ErrorCode::NONE);
 }
-
-#[test]
-fn a_resigning_coordinator_fails_pending_requests() {
-    let mut harness = Harness::new();
-    let ids = harness.stable_group(2);
-    let pending_join = harness.join(&Join { member_id: &ids[0], ..Join::default() });
-    let output = harness.coordinator.resign(ErrorCode::NOT_COORDINATOR);
-    harness.apply_output(output);
-    assert_eq!(code(harness.join_response(pending_join).error_code), ErrorCode::NOT_COORDINATOR);
-}
