@@ -59,7 +59,7 @@ pub(super) fn has_durable_syncfs(path: &Path) -> io::Result<bool> {
 
 /// Makes all changes to the file system of `dir` durable.
 pub(super) fn sync_file_system(dir: &Path) -> io::Result<()> {
-    // Use a new descriptor: an error is reported to the descriptors that were open when it occurred.
+    // `syncfs` reports the file system's writeback errors since the descriptor was opened, so use a new one.
     let dir = open_with_retry(|| File::open(dir))?;
     // SAFETY: the descriptor stays open during the call; no memory is involved.
     if unsafe { libc::syncfs(dir.as_raw_fd()) } != 0 {

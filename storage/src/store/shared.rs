@@ -125,11 +125,11 @@ pub(crate) struct Shared<D: Disk> {
     pub frozen_commit: Cell<u64>,
     /// The newest commit that is durable.
     pub durable: Cell<u64>,
-    /// The newest commit that is entirely in synced segments.
+    /// The newest commit whose batches are all durable in segments or retained files.
     pub released: Cell<u64>,
     /// The monotonic time of the last tick.
     pub now_ms: Cell<MonotonicMs>,
-    /// The validated wall-clock time as of the last tick, used for compaction.
+    /// The validated wall-clock time as of the last tick, for the dirty ratio metric.
     pub validated_ms: Cell<ValidatedWallClockMs>,
     /// `producer.id.expiration.ms`, which can change while the store runs.
     pub producer_expiration_ms: Cell<i64>,
@@ -372,9 +372,9 @@ impl<D: Disk> Shared<D> {
             && (self.throttle.admits(utilization) || !self.needs_flush())
     }
 
-    /// The utilization of the append capacity, where 1 or more means full. It is the highest of three ratios:
-    /// of the pinnable part of the cache, of the whole ring, and of the prepared ring files once they are
-    /// nearly used up.
+    /// The utilization of the append capacity, where 1 or more means full. It is the highest of: unflushed
+    /// bytes relative to 3/4 of the cache; used bytes relative to the journal's capacity; and a ratio that
+    /// rises to 1 as the preallocated journal space runs out.
     pub(crate) fn utilization(&self) -> f64 {
         self.utilization_at(&self.journal.pressure())
     }

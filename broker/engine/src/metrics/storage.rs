@@ -114,7 +114,7 @@ pub fn collect(shard: &str, stats: &StoreStats, appends_waiting: usize, samples:
             stats.rejected_producer_batches,
         ),
         ("flush_rounds", "Flusher runs.", stats.flush_rounds),
-        ("flushed_bytes", "Bytes written to segments.", stats.flushed_bytes),
+        ("flushed_bytes", "Bytes written to segments or retained in journal files.", stats.flushed_bytes),
         (
             "direct_bytes",
             "Bytes of batches written directly to segments, bypassing the journal.",

@@ -1,10 +1,11 @@
 //! The shard's tail cache: the journal's commit buffers, kept after their write, and the buffers of batches
 //! that bypassed the journal. Performs no I/O.
 //!
-//! Recent batches are read from here. A commit is pinned until all its batches are in synced segments. After
-//! that it can be evicted, oldest first, when the cache exceeds its limit. Cold reads are never cached here,
-//! so a consumer that reads from the beginning cannot evict the hot tail. Small batches of many partitions
-//! share a commit's buffer, so no small batch occupies a large buffer alone.
+//! Recent batches are read from here. A commit is pinned until all its batches are in synced segments or
+//! retained files. After that it can be evicted, oldest first, when the cache exceeds its limit.
+//!
+//! Cold reads are never cached here, so a consumer that reads from the beginning cannot evict the hot tail.
+//! Small batches of many partitions share a commit's buffer, so no small batch occupies a large buffer alone.
 
 use crate::{disk::FrozenBuf, journal::FileSeq, partition::tail::bypass_number};
 use bytes::Bytes;
@@ -205,7 +206,7 @@ impl CommitCache {
             .map(|(seq, _)| seq)
     }
 
-    /// Unpins all commits up to `up_to`, whose batches are now in synced segments.
+    /// Unpins all commits up to `up_to`, whose batches are now durable in segments or retained files.
     pub fn release(&mut self, up_to: u64) {
         let newly_released =
             self.commits.iter().skip_while(|c| c.seq <= self.released).take_while(|c| c.seq <= up_to);

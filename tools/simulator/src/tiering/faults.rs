@@ -1,5 +1,5 @@
-//! Fault injection for tiered storage. No fault permanently destroys the last copy of a record, so no record
-//! may be lost.
+//! Fault injection for tiered storage. No fault permanently destroys the last copy of a tiered topic's
+//! record, so none may be lost. The idle faults may destroy records of internal topics.
 //!
 //! Under load, a chunk is lost or corrupted while its replicas still have the records, or a copy of the
 //! cluster boots alongside the original. In an idle cluster, a catalog is rolled back, all log disks are lost
