@@ -24,6 +24,8 @@ const ZOOKEEPER_LISTEN: &str = "zookeeper_listen=127.0.0.1:0";
 /// For the credentials `super:admin`. Every broker needs it, because the one that leads the tree checks it.
 const ZOOKEEPER_SUPER_DIGEST: &str = "zookeeper_super_digest=super:xQJmxLMiHGwaqBvst5y6rkB6HQs=";
 pub(crate) const SMALL_DISK_SETTINGS: [&str; 2] = ["journal_file_bytes=4MiB", "low_space_bytes=1MiB"];
+/// For tests in which many logins fail. By default, each failure takes 100 ms.
+pub(crate) const SHORT_FAILED_LOGIN_DELAY: &str = "connection_failed_authentication_delay_ms=1";
 
 /// A node of the deployment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -53,9 +55,10 @@ pub(crate) struct Deployment {
 impl Deployment {
     /// Starts all nodes.
     pub(crate) fn start() -> Deployment {
-        let mut deployment = Deployment::start_cluster();
+        let mut deployment = Deployment::start_cluster_with(&[SHORT_FAILED_LOGIN_DELAY]);
         let mut settings = deployment.security_settings();
         settings.extend(SMALL_DISK_SETTINGS.map(str::to_owned));
+        settings.push(SHORT_FAILED_LOGIN_DELAY.to_owned());
         settings.push(format!("node_id={SECURED_BROKER_ID}"));
         let flags: Vec<&str> = settings.iter().flat_map(|setting| ["--set", setting]).collect();
         deployment.standalone = Some(RunningBroker::start(&flags));

@@ -6,7 +6,7 @@ use std::io::Read;
 use protocol::messages::SchemaRegistryRequest;
 
 use super::clients::{self, Identity};
-use super::deployment::{Deployment, Node, PASSWORD};
+use super::deployment::{Deployment, Node, PASSWORD, SHORT_FAILED_LOGIN_DELAY};
 use super::{grant, kafka};
 use crate::harness::http::TOKEN;
 use crate::harness::service::{HTTP_PORTS, Service};
@@ -129,8 +129,12 @@ const ACL: &str = r#"{"resource_type":"TOPIC","resource_name":"secret","pattern_
 /// Starts a secured cluster with the topic `secret`, and returns it with its registry, proxy and console
 /// ports.
 pub(super) fn start() -> (Deployment, [Service; 3]) {
-    let deployment =
-        Deployment::start_cluster_with(&[HTTP_PORTS[0], HTTP_PORTS[1], "http_listener_name=SASL_PLAINTEXT"]);
+    start_with(&[])
+}
+
+fn start_with(extra_settings: &[&str]) -> (Deployment, [Service; 3]) {
+    let settings = [HTTP_PORTS[0], HTTP_PORTS[1], "http_listener_name=SASL_PLAINTEXT"];
+    let deployment = Deployment::start_cluster_with(&[&settings[..], extra_settings].concat());
     deployment.create_topic(Node::SecuredBroker, "secret");
     let services = ["schema_registry", "http_proxy", "admin"]
         .map(|port| Service::new(deployment.node(Node::SecuredBroker), port));
@@ -143,7 +147,7 @@ pub(super) fn operator(service: &Service) -> Service {
 
 #[test]
 fn each_route_needs_credentials_and_permissions() {
-    let (_deployment, [registry, proxy, console]) = start();
+    let (_deployment, [registry, proxy, console]) = start_with(&[SHORT_FAILED_LOGIN_DELAY]);
     let guid = operator(&registry).ok(r#"POST /subjects/secret-value/versions {"schema":"\"int\""}"#)["guid"]
         .clone();
     let cluster = operator(&registry).ok("GET /v1/metadata/id")["id"].clone();
