@@ -99,7 +99,7 @@ fn nodes_with_partitions_and_no_metadata_never_bootstrap_a_cluster() {
     wait_until(|| broker.has_exited());
     assert!(dir.path().join("data/topics/t-0").exists() && !broker.ready_file.exists());
 
-    let mut cluster = RunningCluster::start(3, &SETTINGS);
+    let mut cluster = RunningCluster::start_three_for_full_shutdown(&SETTINGS);
     brokerctl(cluster.node(1), "cluster --wait 60", "");
     brokerctl(cluster.node(1), "topic create t --partitions 1 --replication-factor 3", "");
     brokerctl(cluster.node(1), "produce t", "kept\n");

@@ -96,7 +96,7 @@ fn every_kind_of_damage_to_a_partition_directory_is_repaired() {
 
 #[test]
 fn replicas_that_are_damaged_in_different_places_repair_each_other() {
-    let mut cluster = RunningCluster::start(3, &SETTINGS);
+    let mut cluster = RunningCluster::start_three_for_full_shutdown(&SETTINGS);
     fill(cluster.node(1), "t", 3);
     wait_until_intact(cluster.node(1));
     for id in 1..=3 {
@@ -113,7 +113,7 @@ fn replicas_that_are_damaged_in_different_places_repair_each_other() {
 
 #[test]
 fn the_loss_of_records_on_all_replicas_is_accepted_only_on_request() {
-    let mut cluster = RunningCluster::start(3, &SETTINGS);
+    let mut cluster = RunningCluster::start_three_for_full_shutdown(&SETTINGS);
     fill(cluster.node(1), "t", 3);
     wait_until_intact(cluster.node(1));
     for id in 1..=3 {
@@ -146,7 +146,7 @@ fn the_loss_of_records_on_all_replicas_is_accepted_only_on_request() {
 
 #[test]
 fn segments_that_every_replica_has_quarantined_survive_an_unclean_election() {
-    let mut cluster = RunningCluster::start(3, &SETTINGS);
+    let mut cluster = RunningCluster::start_three_for_full_shutdown(&SETTINGS);
     fill(cluster.node(1), "t", 3);
     wait_until_intact(cluster.node(1));
     let logs = [1, 2, 3].map(|id| cluster.data_dir(id).join("topics/t-0"));

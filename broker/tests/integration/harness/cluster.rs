@@ -56,6 +56,15 @@ impl RunningCluster {
         Self::start_each(settings, vec![Vec::new(); count])
     }
 
+    /// Like `start`, for a test that terminates nodes 1 to 3 in that order. Node 3 then has no quorum to
+    /// approve its controlled shutdown, so it gives up early. After a restart it has the default timeout.
+    pub(crate) fn start_three_for_full_shutdown(settings: &[&str]) -> RunningCluster {
+        let last = vec!["--set=shutdown_timeout_ms=500".to_owned()];
+        let mut cluster = Self::start_each(settings, vec![Vec::new(), Vec::new(), last]);
+        cluster.per_node_flags[2].clear();
+        cluster
+    }
+
     /// Starts one node per rack with extra settings, and waits until all are ready.
     pub(crate) fn start_in_racks(racks: &[&str], settings: &[&str]) -> RunningCluster {
         Self::start_each(
