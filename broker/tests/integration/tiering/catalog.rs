@@ -148,9 +148,17 @@ fn no_tiered_record_is_lost_with_one_of_two_disks() {
     let flags = bucket.flags(&[&extra]);
     let broker = RunningBroker::start(&flags);
     let topics: Vec<_> = (0..8).map(|n| format!("t{n}")).collect();
-    for topic in &topics {
-        run(&broker, &format!("topic create {topic} {TIERED}"));
-        tier(&broker, topic, "", &numbers(1..=10));
+    // Local retention runs once per second, so the topics of a round wait for it together. The second round
+    // follows a restore point.
+    for (round, topics) in topics.chunks(4).enumerate() {
+        if round > 0 {
+            await_point(&broker, true);
+        }
+        for topic in topics {
+            run(&broker, &format!("topic create {topic} {TIERED}"));
+            brokerctl(&broker, &format!("produce {topic}"), &numbers(1..=10));
+        }
+        topics.iter().for_each(|topic| await_tiered(&broker, topic));
     }
     let (_, dir) = broker.terminate_keeping_data();
     assert!(!catalog_directories(disk.path()).is_empty());

@@ -181,6 +181,11 @@ fn upload(broker: &RunningBroker, topic: &str, records: &str) {
 /// Produces, and waits until the records are only in the bucket.
 fn tier(broker: &RunningBroker, topic: &str, options: &str, records: &str) {
     brokerctl(broker, format!("produce {topic} {options}").trim_end(), records);
+    await_tiered(broker, topic);
+}
+
+/// Waits until the topic's records are only in the bucket.
+fn await_tiered(broker: &RunningBroker, topic: &str) {
     wait_until(|| {
         let log = partition(broker, topic);
         log["local_start_offset"].is_i64() && log["local_start_offset"] == log["log_end_offset"]
