@@ -231,7 +231,15 @@ impl<D: Disk> Shared<D> {
             for (id, span) in spans.into_iter().filter(|(id, _)| partitions.binary_search(id).is_ok()) {
                 match targets.get(&id) {
                     Some(directory) => {
-                        self.copy_span(retained, id, span, CopyTarget::Directory(directory), access).await?
+                        self.copy_span(
+                            retained,
+                            id,
+                            span,
+                            CopyTarget::Directory(directory),
+                            access,
+                            async || {},
+                        )
+                        .await?
                     }
                     None => self.quarantine_retained(retained, file).await?,
                 }

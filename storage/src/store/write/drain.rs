@@ -196,20 +196,23 @@ impl<D: Disk> Shared<D> {
         may_continue: impl Fn() -> bool,
     ) -> Result<(), StorageError> {
         let (spans, access) = (self.retained.table().spans_in(file), self.retained.access_for_copying(file));
+        // The flusher has priority: if it were slowed down, it would retain more than this frees.
+        let may_write =
+            || self.is_stopping() || !self.needs_flush() || !may_continue() || self.must_drain(file);
+        let yield_to_flusher = async || self.retained.changed.wait_until(&may_write).await;
         for (id, span) in spans {
-            // The flusher has priority: if it fell behind, it would retain more than this frees.
-            let may_write =
-                || self.is_stopping() || !self.needs_flush() || !may_continue() || self.must_drain(file);
-            self.retained.changed.wait_until(may_write).await;
+            yield_to_flusher().await;
             let Some(log) = self.log_by_id(&id).filter(|_| may_continue()) else { return Ok(()) };
-            self.copy_span(&self.retained, id, span, CopyTarget::Log(&log), access).await?;
+            self.copy_span(&self.retained, id, span, CopyTarget::Log(&log), access, &yield_to_flusher)
+                .await?;
         }
         self.retained.mark_file_drained(file);
         Ok(())
     }
 
     /// Copies a span and syncs the segment. Stops early if the span is removed concurrently. If any bytes are
-    /// corrupt or cannot be copied, the retained file is kept in `strays/`.
+    /// corrupt or cannot be copied, the retained file is kept in `strays/`. `pause` runs after each piece,
+    /// while no lock is held.
     pub(crate) async fn copy_span(
         &self,
         retained: &RetainedFiles<D>,
@@ -217,6 +220,7 @@ impl<D: Disk> Shared<D> {
         span: Span,
         target: CopyTarget<'_, D>,
         access: Access,
+        pause: impl AsyncFn(),
     ) -> Result<(), StorageError> {
         let (log, directory): (_, Option<PathBuf>) = match target {
             CopyTarget::Log(log) => (Some(log), log.state.borrow().has_directory.then(|| log.directory())),
@@ -254,7 +258,7 @@ impl<D: Disk> Shared<D> {
             let is_valid =
                 verify_piece(&mut piece[..len], &batches, (&file, span.start.segment), position).await?;
             drop(permit);
-            let _write_guard = match log {
+            let write_guard = match log {
                 Some(log) => Some(log.lock_writes().await),
                 None => None,
             };
@@ -271,6 +275,8 @@ impl<D: Disk> Shared<D> {
                 self.space.record_used(len as u64);
                 (position, is_intact) = (end, is_intact && is_whole && is_valid && is_filled);
             }
+            drop((write_guard, piece));
+            pause().await;
         }
         file.sync_data().await.map_err(StorageError::from).inspect_err(|error| self.fail(error))?;
         if is_intact {
@@ -349,7 +355,8 @@ impl<D: Disk> LogInner<D> {
         }
         self.shared.check_space_to_drain(spans.iter().map(|span| u64::from(span.bytes)).sum()).await?;
         for span in &spans {
-            Box::pin(self.shared.copy_span(retained, self.id, *span, target, Access::Extents)).await?;
+            Box::pin(self.shared.copy_span(retained, self.id, *span, target, Access::Extents, async || {}))
+                .await?;
         }
         retained.mark_spans_drained(self.id, &spans);
         Ok(())

@@ -173,7 +173,8 @@ pub(crate) async fn flush_round<D: Disk>(
     requeue_dirty(shared, selected, flushed.is_ok().then_some(up_to), started_ms);
     flushed?;
 
-    if measures_bandwidth {
+    // Saturation also stops the drain, which is pointless if nothing can be retained.
+    if measures_bandwidth && shared.may_retain() {
         shared.saturation.borrow_mut().on_copied(started_at..shared.disk.elapsed(), shared.now_ms.get());
     }
     if let Some(released) = release_up_to {

@@ -36,7 +36,7 @@ impl<D: Disk> Shared<D> {
         (self.config.retains_eagerly || self.saturation.borrow().is_saturated()) && self.may_retain()
     }
 
-    fn may_retain(&self) -> bool {
+    pub(super) fn may_retain(&self) -> bool {
         let config = &self.config;
         config.journal_bypass == JournalBypass::Auto
             && self.format_version.get() >= FormatVersion::V3
