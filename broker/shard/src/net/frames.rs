@@ -309,6 +309,10 @@ fn complete_frames(input: &Input<'_>, lengths: FrameLengths) -> CompleteFrames {
     {
         complete.frames += 1;
         complete.bytes += LENGTH_BYTES + length;
+        // A run of tiny SASL messages would be charged up to 64 times its size.
+        if length < FRAME_BYTES_MIN {
+            break;
+        }
     }
     complete
 }
@@ -366,6 +370,14 @@ mod tests {
             assert_eq!(split(&wire, chunk_bytes, &budget).expect("valid"), bodies, "chunks of {chunk_bytes}");
             assert_eq!(budget.used_bytes(), 0, "all slices are dropped");
         }
+    }
+
+    #[test]
+    fn empty_frames_are_charged_one_at_a_time() {
+        let (budget, mut reader) = (Budget::new(1 << 30), FrameReader::default());
+        let step = reader.step(&mut Input::new(&[0; 4096]), FrameLengths { min: 0, ..UP_TO_1_MIB }, &budget);
+        assert!(matches!(&step, Ok(Step::Frame(frame)) if frame.is_empty()));
+        assert!(!reader.has_frame());
     }
 
     #[test]
