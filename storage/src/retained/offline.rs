@@ -72,7 +72,8 @@ impl SegmentFile {
         // Load the spans before opening the file: a span that a running broker drains concurrently ends only
         // after it has been copied.
         let mut spans = Vec::new();
-        if let Some((sources, id, segment)) = identify(&path.canonicalize()?) {
+        let path = &path.canonicalize()?;
+        if let Some((sources, id, segment)) = identify(path) {
             let kept = fs::read_to_string(path.with_file_name(KEPT_SPANS_FILE)).unwrap_or_default();
             for source in sources {
                 let table = load(&source, id)?;

@@ -120,7 +120,7 @@ fn complete_segments() -> Vec<(Vec<u8>, PathBuf)> {
     segments(&topic.disk).into_iter().map(|path| (topic.disk.content(&path).unwrap(), path)).collect()
 }
 
-/// Reads segments from a copy of the disk on the real file system.
+/// Reads segments from a copy of the disk on the real file system, through symbolic links.
 fn read_as_tool(disk: &SimDisk, segments: &[PathBuf]) -> Vec<u8> {
     let (root, mut found) = (tempfile::tempdir().unwrap(), Vec::new());
     let real = |path: &Path| root.path().join(path.strip_prefix("/").unwrap());
@@ -129,7 +129,10 @@ fn read_as_tool(disk: &SimDisk, segments: &[PathBuf]) -> Vec<u8> {
         std::fs::write(real(&path), disk.content(&path).unwrap()).unwrap();
     }
     for path in segments {
-        std::io::copy(&mut SegmentFile::open(&real(path)).unwrap(), &mut found).unwrap();
+        let link = root.path().join("link");
+        std::os::unix::fs::symlink(real(path), &link).unwrap();
+        std::io::copy(&mut SegmentFile::open(&link).unwrap(), &mut found).unwrap();
+        std::fs::remove_file(link).unwrap();
     }
     found
 }
