@@ -83,10 +83,10 @@ fn a_clock_a_week_ahead_of_the_last_write_delays_time_retention_but_not_size_ret
     assert_eq!(
         log_start_offset(&mut client, "by-time"),
         0,
-        "either the broker was down, or its clock is wrong"
+        "retention is delayed, because downtime cannot be distinguished from a clock jump"
     );
-    let doubted_seconds = broker.metric("broker_clock_doubted_seconds");
-    assert!((600_000.0..610_000.0).contains(&doubted_seconds), "{doubted_seconds}");
+    let jump_seconds = broker.metric("broker_clock_doubted_seconds");
+    assert!((600_000.0..610_000.0).contains(&jump_seconds), "{jump_seconds}");
     let (_, dir) = broker.terminate_keeping_data();
 
     let broker = RunningBroker::start_in(dir, &flags);

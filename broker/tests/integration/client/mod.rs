@@ -63,7 +63,8 @@ impl Client {
         assert_eq!(error, ErrorCode::NONE);
     }
 
-    /// Sends `frame` and returns the next response frame, or `None` if the connection is closed.
+    /// Sends `frame` and returns the next response frame, or `None` if the broker closes the connection
+    /// instead of responding.
     pub(crate) fn call_raw(&mut self, frame: &[u8]) -> Option<Vec<u8>> {
         self.send_raw(frame);
         self.receive_raw()

@@ -227,7 +227,7 @@ pub(crate) fn append(
 }
 
 /// Like [`append`], but releases the durable commits when the ring is full.
-pub(crate) async fn append_or_flush(
+pub(crate) async fn append_or_release(
     journal: &Journal<SimDisk>,
     model: &SharedModel,
     header: EntryHeader,
@@ -281,7 +281,7 @@ pub(crate) async fn run_workload(
             };
             let header = batch_header(partition(random.below(6)), offset);
             offset += 1;
-            last = append_or_flush(&journal, &model, header, durability, &payload).await?.commit;
+            last = append_or_release(&journal, &model, header, durability, &payload).await?.commit;
         }
         match random.below(8) {
             0..=3 => journal.durable(last).await?,

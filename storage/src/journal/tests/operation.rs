@@ -120,7 +120,7 @@ fn a_ring_that_is_released_in_time_recycles_its_files_without_growing() {
         for i in 0..200 {
             let header = batch_header(partition(i as u64 % 4), i);
             let appended =
-                append_or_flush(&journal, &shared, header, Durability::Sync, &[i as u8; 5000]).await;
+                append_or_release(&journal, &shared, header, Durability::Sync, &[i as u8; 5000]).await;
             let commit = appended.expect("journal has space").commit;
             journal.durable(commit).await.expect("a healthy disk");
             release(&journal, &shared, CommitSeq(commit.0.saturating_sub(2)));
@@ -178,7 +178,7 @@ fn a_ring_does_not_grow_with_the_number_of_crashes() {
             release(&journal, &shared, journal.durable_end());
             for i in 0..3 {
                 let entry = batch_header(partition(0), 3 * crash + i);
-                let appended = append_or_flush(&journal, &shared, entry, Durability::Sync, &[1; 100]).await;
+                let appended = append_or_release(&journal, &shared, entry, Durability::Sync, &[1; 100]).await;
                 journal.durable(appended.expect("journal has space").commit).await.expect("a healthy disk");
             }
         })
@@ -534,7 +534,7 @@ fn an_oversized_entry_does_not_block_other_entries() {
         settle().await;
         assert!(append_one(40_000).is_ok() && append_one(40_000).is_ok(), "both files are still ready");
         full_disk.clear_disk_full();
-        let added = append_or_flush(
+        let added = append_or_release(
             &journal,
             &shared,
             batch_header(partition(0), 0),

@@ -38,7 +38,7 @@ impl KafkaTranslation {
         self.unresolved.get(&raw.name).map_or(Ok(&raw.value), |reason| Err(rejected(raw, reason)))
     }
 
-    /// Reports placeholders that could also be part of a real value, or that occur in an optional setting.
+    /// Reports ambiguous placeholders, such as `__HOST__`, and those in `zookeeper.connect` and `super.users`.
     pub(super) fn check_remaining_placeholders(&mut self, config: &Config, problems: &mut Vec<ConfigError>) {
         for raw in self.settings.clone().values() {
             let is_used = match raw.name.as_str() {
