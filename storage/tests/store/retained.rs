@@ -3,6 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
+use futures::FutureExt;
 use protocol::records::BatchOptions;
 use storage::clock::{MonotonicMs, ValidatedWallClockMs};
 use storage::config::TieringConfig;
@@ -12,6 +13,7 @@ use storage::disk::{BLOCK, Disk, SimDisk};
 use storage::journal::Durability;
 use storage::retained::SegmentFile;
 use storage::store::{JournalBypass, TopicStatus, remove_deleted_partitions};
+use storage::wake::yield_now;
 use storage::{LogConfig, Offset, PartitionSpec, StoreConfig};
 
 use crate::harness::*;
@@ -319,6 +321,39 @@ fn damage_to_a_retained_file_is_never_served_and_is_repaired_from_another_replic
         assert!(damaged > 0, "damage {number}");
         topic.crash().assert_readable();
     }
+}
+
+#[test]
+fn a_drain_yields_to_the_flusher_between_the_pieces_of_a_span() {
+    const PIECE_BYTES: u64 = 256 << 10;
+    let (disk, mut config) = (SimDisk::new(1), config());
+    config.journal.file_bytes = 4 * PIECE_BYTES;
+    let specs = vec![spec(0, &Rc::new(LogConfig { segment_bytes: 64 << 20, ..small_log_config() }))];
+    let run = Run::open(&disk, config.clone(), specs.clone()).unwrap();
+    let mut topic = Topic { disk, run, specs, expected: vec![Vec::new()] };
+    // A span needs an existing segment. The last batches stay in the journal, for the next round.
+    topic.produce(1, 0);
+    topic.run.pool.run_until(topic.run.store.flush()).unwrap();
+    topic.produce(120, 1);
+    let (store, before) = (&topic.run.store, topic.run.store.stats());
+    assert!(before.retained_files == 1 && before.undrained_bytes > 2 * PIECE_BYTES, "{before:?}");
+
+    // A round becomes due during the write of the first piece. It cannot start until the pool runs.
+    topic.disk.set_latency(|operation| match operation {
+        SimOp::Write => yield_now().boxed_local(),
+        _ => async {}.boxed_local(),
+    });
+    let mut drain = Box::pin(store.drain());
+    assert!(drain.as_mut().now_or_never().is_none());
+    topic.disk.set_latency(|_| async {}.boxed_local());
+    store.tick(MonotonicMs(NOW + MINUTE_MS), ValidatedWallClockMs(NOW)).now_or_never().unwrap().unwrap();
+    assert!(drain.as_mut().now_or_never().is_none(), "the drain waits for the flusher");
+    let written = store.stats().segment_written_bytes - before.segment_written_bytes;
+    assert!((1..=PIECE_BYTES).contains(&written), "{written} bytes");
+
+    topic.run.pool.run_until(drain).unwrap();
+    assert_eq!(store.stats().undrained_bytes, 0);
+    topic.restart(config, |_| {}).assert_readable();
 }
 
 #[test]
