@@ -352,6 +352,8 @@ impl<D: Disk> Shared<D> {
         self.flags.is_out_of_space.set(true);
         self.flags.flush_blocked.set(true);
         self.capacity_available.notify_all();
+        // A drain that yields to the flusher may free space now.
+        self.retained.changed.notify_all();
     }
 
     /// The free space needed to flush acknowledged data from the journals to segments. Assumes that the other
