@@ -99,10 +99,10 @@ pub fn tiering_failure(cause: String) -> BrokerSetting {
     )
 }
 
-/// The number of quarantined partition directories on this broker, reported like [`produce_rejection`].
+/// The number of quarantined directories on this broker, reported like [`produce_rejection`].
 pub fn stray_partitions(count: usize) -> BrokerSetting {
     let name = protocol::client::STRAY_PARTITIONS_CONFIG;
-    let documentation = "The number of partition directories in strays/.";
+    let documentation = "The number of directories in strays/, with partitions or retained files.";
     BrokerSetting::new(name, ConfigType::Int, Some(count.to_string()), None, documentation)
 }
 

@@ -68,7 +68,7 @@ pub static BROKER_ALERTS: &[Alert] = &[
         "StrayPartitions",
         "broker_log_stray_partitions > 0",
         "0s",
-        "partitions that may be the only copy were [set aside](deletion.md#stray-partitions), and use disk space until you delete them",
+        "partitions or retained files that may be the only copy were [set aside](deletion.md#stray-partitions), and use disk space until you delete them",
     ),
     alert(
         "JournalFull",
