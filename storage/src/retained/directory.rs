@@ -12,7 +12,8 @@ use futures::{StreamExt, TryStreamExt, stream};
 
 use super::blocks::BlockCache;
 use super::format::{
-    self, FileKind, Index, LOST_SUFFIX, NewSpan, TOMBSTONE_FILES, Tombstone, UNVERIFIED_FILE,
+    self, Extent, ExtentList, FileKind, Index, LOST_SUFFIX, NewSpan, TOMBSTONE_FILES, Tombstone,
+    UNVERIFIED_FILE,
 };
 use super::table::{FileNumber, SegmentPosition, Span, SpanTable};
 use crate::clock::MonotonicMs;
@@ -37,6 +38,7 @@ const OPEN_FILES_MAX: usize = 16;
 const OBSOLETE_TOMBSTONES_MAX: u64 = 1024;
 
 type OpenFile<D> = ((FileNumber, FileKind), Rc<<D as Disk>::File>);
+type CachedExtents = ((FileNumber, ExtentList), Rc<[Extent]>);
 
 pub(crate) struct RetainedFiles<D: Disk> {
     pub(super) disk: D,
@@ -65,6 +67,9 @@ pub(crate) struct RetainedFiles<D: Disk> {
     /// Least recently used first.
     open_files: RefCell<Vec<OpenFile<D>>>,
     pub(super) blocks: RefCell<BlockCache>,
+    /// The extents of the span that was read last. A long span takes many reads, and each needs the whole
+    /// list to verify it.
+    pub(super) last_extents: RefCell<Option<CachedExtents>>,
     /// Wakes the tasks that drain and delete files.
     pub changed: Notify,
 }
@@ -94,6 +99,7 @@ impl<D: Disk> RetainedFiles<D> {
             failed_copies: RefCell::default(),
             open_files: RefCell::default(),
             blocks: RefCell::new(BlockCache::new(cache_bytes)),
+            last_extents: RefCell::default(),
             changed: Notify::default(),
         };
         retained.load_table().await?;
@@ -465,6 +471,7 @@ impl<D: Disk> RetainedFiles<D> {
         self.table.borrow_mut().remove_file(file);
         self.open_files.borrow_mut().retain(|((open, _), _)| *open != file);
         self.blocks.borrow_mut().remove_file(file);
+        self.last_extents.take();
         // Remove the index first, because an index without a data file indicates a lost file. For the same
         // reason, the index of a damaged file stays.
         if !self.damaged.borrow().contains(&file) {

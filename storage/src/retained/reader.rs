@@ -191,27 +191,34 @@ impl<D: Disk> RetainedFiles<D> {
         target: &mut [u8],
         access: Access,
     ) -> DiskResult<bool> {
-        let (from, extent_list) = (position - span.range().start, self.read_extent_list(span, access).await?);
-        let Some(extents) = span.extents.parse(&extent_list) else { return Ok(false) };
-        let parts = parts_of(extents, from..from + target.len() as u64);
+        let Some(extents) = self.extents(span, access).await? else { return Ok(false) };
+        let from = position - span.range().start;
+        let parts = parts_of(&extents, from..from + target.len() as u64);
         self.read_parts((span.file, FileKind::Data), &parts, target, access).await
     }
 
     /// The positions in the segment at which a span's batches end. Empty if the index is damaged.
     pub(crate) async fn batch_ends(&self, span: &Span, access: Access) -> DiskResult<Vec<u64>> {
-        let (extent_list, mut end) = (self.read_extent_list(span, access).await?, span.range().start);
-        let ends = span.extents.parse(&extent_list).unwrap_or_default().iter().map(|extent| {
+        let (extents, mut end) = (self.extents(span, access).await?.unwrap_or_default(), span.range().start);
+        let ends = extents.iter().map(|extent| {
             end += extent.range().end - extent.range().start;
             end
         });
         Ok(ends.collect())
     }
 
-    async fn read_extent_list(&self, span: &Span, access: Access) -> DiskResult<Vec<u8>> {
-        let list = span.extents.range();
-        let mut extent_list = vec![0; (list.end - list.start) as usize];
-        self.read_parts((span.file, FileKind::Index), &[(list, 0)], &mut extent_list, access).await?;
-        Ok(extent_list)
+    /// A span's extents, or `None` if the index is damaged.
+    async fn extents(&self, span: &Span, access: Access) -> DiskResult<Option<Rc<[Extent]>>> {
+        let key = (span.file, span.extents);
+        if let Some((_, extents)) = self.last_extents.borrow().as_ref().filter(|(last, _)| *last == key) {
+            return Ok(Some(Rc::clone(extents)));
+        }
+        let range = span.extents.range();
+        let mut bytes = vec![0; (range.end - range.start) as usize];
+        self.read_parts((span.file, FileKind::Index), &[(range, 0)], &mut bytes, access).await?;
+        let extents = span.extents.parse(&bytes).map(Rc::<[Extent]>::from);
+        self.last_extents.replace(extents.clone().map(|extents| (key, extents)));
+        Ok(extents)
     }
 
     /// Reads `parts`, which are sorted by file position, into `target`. Returns whether all could be read.

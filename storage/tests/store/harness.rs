@@ -2,12 +2,16 @@
 
 use futures::{executor::LocalPool, task::LocalSpawnExt};
 use protocol::records::{BatchBuilder, BatchOptions, Origin, ValidatedBatch, ValidationLimits, validate};
-use std::{cell::RefCell, path::Path, rc::Rc};
+use std::{
+    cell::{Cell, RefCell},
+    path::Path,
+    rc::Rc,
+};
 use storage::clock::{MonotonicMs, WallClockMs};
 use storage::{
     AppendContext, AppendError, AppendOutcome, LeaderEpoch, LogConfig, Offset, PartitionId, PartitionLog,
     PartitionSpec, ReadError, RecoveryReport, ShardStore, StorageError, StoreConfig,
-    disk::{Disk, DiskFile, OpenMode, SimDisk, block_align},
+    disk::{Disk, DiskFile, OpenMode, SimDisk, block_align, sim::SimOp},
     store::{HighWatermarkMode, TopicStatus},
 };
 use uuid::Uuid;
@@ -231,4 +235,15 @@ pub(crate) fn write(disk: &SimDisk, path: &Path, content: &[u8]) {
         file.write_at(0, &buffer.freeze(), block_align(content.len())).await.unwrap();
         file.truncate(content.len() as u64).await.unwrap();
     });
+}
+
+/// Counts the disk's operations of one kind from now on.
+pub(crate) fn count_operations(disk: &SimDisk, kind: SimOp) -> Rc<Cell<usize>> {
+    let count = Rc::new(Cell::new(0));
+    let counter = Rc::clone(&count);
+    disk.set_latency(move |operation| {
+        counter.update(|count| count + usize::from(operation == kind));
+        Box::pin(async {})
+    });
+    count
 }

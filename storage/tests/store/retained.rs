@@ -199,12 +199,7 @@ fn files_are_retained_while_the_flusher_is_behind_and_drained_when_the_load_ends
 #[test]
 fn the_partitions_of_a_catch_up_read_share_their_disk_reads() {
     let mut topic = Topic::new(config()).restart(config(), |_| {});
-    let reads = Rc::new(std::cell::Cell::new(0));
-    let counter = Rc::clone(&reads);
-    topic.disk.set_latency(move |operation| {
-        counter.update(|count| count + usize::from(operation == SimOp::Read));
-        Box::pin(async {})
-    });
+    let reads = count_operations(&topic.disk, SimOp::Read);
     for offset in (0..60).step_by(5) {
         for spec in &topic.specs {
             let log = topic.run.log(spec);
@@ -215,6 +210,23 @@ fn the_partitions_of_a_catch_up_read_share_their_disk_reads() {
         }
     }
     assert!(reads.get() < 60 * PARTITIONS / 2, "{} reads", reads.get());
+}
+
+#[test]
+fn consecutive_reads_of_a_span_read_its_index_once() {
+    let (disk, log_config) = (SimDisk::new(1), Rc::new(LogConfig::default()));
+    let spec = spec(0, &log_config);
+    let mut run = Run::open(&disk, config(), vec![spec.clone()]).unwrap();
+    let log = run.log(&spec);
+    for value in 0..200 {
+        run.append_durably(&log, &batch(BatchOptions::default(), value, 1, 10_000, NOW));
+        run.settle();
+    }
+    assert!(run.store.stats().undrained_bytes > 1 << 20);
+    let (reads, pieces) = (count_operations(&disk, SimOp::Read), std::cell::Cell::new(0));
+    // After this many commits, the scrub reads 32 KiB at a time.
+    run.pool.run_until(log.verify_segment(Offset::ZERO, async |_| pieces.update(|n| n + 1))).unwrap();
+    assert!(pieces.get() > 30 && reads.get() < pieces.get() * 3 / 2, "{reads:?} for {pieces:?}");
 }
 
 #[test]
