@@ -333,7 +333,7 @@ settings! {
     /// divided among the concurrent passes, and allocated only during compaction. Logs with more keys need
     /// more passes. (Kafka: `log.cleaner.dedupe.buffer.size`)
     log_cleaner_dedupe_buffer_size as "log.cleaner.dedupe.buffer.size": ByteSize = ByteSize(128 << 20);
-    /// Size in bytes of each compaction read and write, per core. (Kafka: `log.cleaner.io.buffer.size`)
+    /// Size in bytes of the largest compaction read or write. (Kafka: `log.cleaner.io.buffer.size`)
     log_cleaner_io_buffer_size as "log.cleaner.io.buffer.size": u32 = 524_288;
     /// Limit on the broker's combined compaction reads and writes, in bytes per second.
     /// (Kafka: `log.cleaner.io.max.bytes.per.second`)

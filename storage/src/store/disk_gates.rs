@@ -83,6 +83,12 @@ impl DiskGates {
         WINDOW_BYTES_MIN * self.window_size()
     }
 
+    /// The size for a read or write that could also be shorter than `preferred_bytes`. A larger one than the
+    /// window would run alone, but still delay a commit by its whole length.
+    pub(crate) fn transfer_bytes(&self, preferred_bytes: usize) -> usize {
+        if self.expects_commit() { preferred_bytes.min(self.window_bytes()) } else { preferred_bytes }
+    }
+
     /// Waits until `bytes` may be read from a segment.
     pub(crate) async fn read(&self, bytes: usize) -> IoPermit<'_> {
         // Equal queues give the shards equal shares of the device.

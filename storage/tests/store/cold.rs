@@ -295,6 +295,17 @@ fn reads_are_throttled_while_commits_are_frequent() {
 }
 
 #[test]
+fn a_read_without_read_ahead_fits_the_limit_while_commits_are_frequent() {
+    for (commits, expected) in [(0, 900_000..1_000_000), (30, 200_000..300_000)] {
+        let mut store = InstrumentedStore::open();
+        (0..commits).for_each(|_| store.commit());
+        let read = store.log.read(Offset(0), store.log.offsets().high_watermark, 1_000_000, true);
+        let bytes = store.run.pool.run_until(read).unwrap().bytes;
+        assert!(expected.contains(&bytes), "{bytes} bytes after {commits} commits");
+    }
+}
+
+#[test]
 fn data_read_during_a_truncation_is_not_served_later() {
     let config = Rc::new(LogConfig { segment_bytes: 1 << 20, ..small_log_config() });
     let specs = [spec(0, &config), spec(1, &config)];

@@ -4,7 +4,8 @@ use crate::{harness::*, keyed::*};
 use protocol::records::{BatchBuilder, BatchOptions};
 use std::rc::Rc;
 use storage::clock::{MonotonicMs, ValidatedWallClockMs};
-use storage::{ActiveProducer, LogConfig, Offset, PartitionLog, cleaner::CleanerConfig, disk::SimDisk};
+use storage::disk::{SimDisk, sim::SimOp};
+use storage::{ActiveProducer, LogConfig, Offset, PartitionLog, cleaner::CleanerConfig};
 
 /// Appends `count` random batches durably.
 fn fill(run: &mut Run, model: &mut KeyedModel, seed: u64, count: usize, keys: u64) {
@@ -66,6 +67,23 @@ fn compaction_keeps_one_record_per_key_merges_segments_and_survives_a_restart() 
             let read: Vec<_> = read.into_iter().filter(|row| row.offset >= from).collect();
             assert_eq!(read, expected, "from {from}");
         }
+    }
+}
+
+#[test]
+fn reads_and_writes_fit_the_background_limit_while_commits_are_frequent() {
+    const LIMIT_BYTES: u64 = 256 << 10;
+    for kind in [SimOp::Read, SimOp::Write] {
+        let disk = SimDisk::new(1);
+        let mut run = open_compacted(&disk, LogConfig { segment_bytes: 6 << 20, ..compacted() });
+        for key in (0..800).map(|key: u64| key.saturating_sub(1)) {
+            put(&mut run, key, Some(&[0; 8000]), NOW);
+        }
+        run.pool.run_until(run.store.flush()).unwrap();
+        let operations = count_operations(&disk, kind);
+        let config = CleanerConfig { io_buffer_bytes: 8 << 20, ..cleaner_config() };
+        let (_, bytes) = run.clean_with(&config, NOW).unwrap().unwrap().bytes;
+        assert!(bytes > 20 * LIMIT_BYTES && operations.get() as u64 >= bytes / LIMIT_BYTES, "{operations:?}");
     }
 }
 

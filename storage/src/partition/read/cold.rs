@@ -268,6 +268,7 @@ impl<'a, D: Disk> SegmentRead<'a, D> {
     ) -> Result<Self, ReadError> {
         let file = log.open_segment(segment).await?;
         let max_bytes = file.read_bytes_max().map_or(max_bytes, |bytes| max_bytes.min(bytes as usize));
+        let read_bytes = max_bytes.clamp(RANDOM_READ_BYTES_MIN, RANDOM_READ_BYTES_MAX);
         Ok(SegmentRead {
             log,
             segment,
@@ -275,7 +276,7 @@ impl<'a, D: Disk> SegmentRead<'a, D> {
             swap_count,
             key: log.segment_key(segment),
             file,
-            read_bytes: max_bytes.clamp(RANDOM_READ_BYTES_MIN, RANDOM_READ_BYTES_MAX),
+            read_bytes: log.shared.gates.transfer_bytes(read_bytes),
             now_ms: log.shared.now_ms.get(),
         })
     }

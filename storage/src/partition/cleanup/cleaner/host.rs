@@ -7,7 +7,7 @@ use crate::types::TopicIdPartition;
 pub struct CleanerConfig {
     /// The memory limit of the offset map: one pass's share of `log.cleaner.dedupe.buffer.size`.
     pub dedupe_buffer_bytes: usize,
-    /// The size of each read and write (`log.cleaner.io.buffer.size`). A larger batch is read whole.
+    /// The largest read or write (`log.cleaner.io.buffer.size`). A larger batch is read whole.
     pub io_buffer_bytes: usize,
 }
 

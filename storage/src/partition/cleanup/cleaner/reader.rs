@@ -24,20 +24,21 @@ pub(crate) enum Piece {
 }
 
 impl<D: Disk> PieceReader<D> {
-    /// Reads the first `end` bytes of `file`, about `piece_bytes` at a time.
+    /// Reads the first `end` bytes of `file`, up to about `piece_bytes` at a time.
     pub(crate) fn new(file: SegmentReader<D>, end: u64, piece_bytes: usize) -> Self {
         Self { file, position: 0, end, piece_bytes: piece_bytes.max(4096) }
     }
 
     /// Reads the next piece: as many whole batches as fit, at least one.
     pub(crate) async fn next(&mut self) -> DiskResult<Piece> {
-        let mut read_bytes = self.piece_bytes;
+        let mut read_bytes = self.file.gates().transfer_bytes(self.piece_bytes);
         loop {
             let remaining = usize::try_from(self.end - self.position).unwrap_or(usize::MAX);
             if remaining == 0 {
                 return Ok(Piece::End);
             }
             let len = read_bytes.min(remaining);
+            let _permit = self.file.gates().read(len).await;
             let chunk = self.file.read_at(self.position, len).await?;
             let (valid_bytes, error) = whole_batches(&chunk);
             let position = self.position;

@@ -79,8 +79,10 @@ impl<D: Disk> SegmentWriter<D> {
             self.segment.add_batch(batch.size, batch.max_timestamp, 0);
         }
         self.pending.extend_from_slice(bytes);
-        while self.pending.len() >= self.write_bytes {
-            self.write(self.write_bytes, gates).await?;
+        while let len = gates.transfer_bytes(self.write_bytes)
+            && self.pending.len() >= len
+        {
+            self.write(len, gates).await?;
         }
         Ok(())
     }
