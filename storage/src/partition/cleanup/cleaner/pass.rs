@@ -26,7 +26,7 @@ use super::{
 };
 use crate::aborted::AbortedTxnEntry;
 use crate::config::LogConfig;
-use crate::disk::{Disk, DiskFile};
+use crate::disk::{Disk, DiskFile, schedule_removal};
 use crate::error::StorageError;
 use crate::partition::error::ReadError;
 use crate::partition::log::{LogInner, PartitionLog};
@@ -521,10 +521,14 @@ impl<D: Disk, H: CleanerHost> Pass<'_, D, H> {
             }
         };
         let swap_result: Result<_, PassError> = swap_result.await;
-        if !matches!(swap_result, Ok((_, Some(_)))) {
-            // The file is no longer needed. If removal fails, the next startup removes it.
-            let _ = self.shared().disk.remove(&path).await;
-        }
+        // The next startup removes an unused copy if this fails.
+        let _ = match swap_result {
+            Ok((_, Some(_))) => Ok(()),
+            Ok((_, None)) if self.shared().has_space_headroom() => {
+                schedule_removal(&self.shared().disk, &path).await
+            }
+            _ => self.shared().disk.remove(&path).await,
+        };
         let (consumed, new_size) = swap_result?;
         let size: u64 = remaining[..consumed].iter().map(|s| s.size).sum();
         report.segments.0 += consumed;
