@@ -1,7 +1,8 @@
 //! The configuration of a store, its recovery report and its statistics.
 
-use std::{path::PathBuf, rc::Rc, sync::Arc};
+use std::{path::PathBuf, rc::Rc, sync::Arc, time::Duration};
 
+use futures::future::LocalBoxFuture;
 use uuid::Uuid;
 
 use crate::clock::WallClockMs;
@@ -62,10 +63,13 @@ pub enum CommitEvent<'a> {
     /// The write of a commit has started. Its batches are readable, but not yet durable.
     Readable,
     /// A commit has reached the durability that its batches requested, with this latency.
-    Done(std::time::Duration),
+    Done(Duration),
     /// The new durable ends of the replicated logs that have batches in the completed commit.
     Durable(&'a [(TopicIdPartition, Offset)]),
 }
+
+/// A timer of the shard's executor.
+pub type Sleep = Rc<dyn Fn(Duration) -> LocalBoxFuture<'static, ()>>;
 
 /// The configuration of one shard's store.
 #[derive(Clone)]
@@ -78,6 +82,8 @@ pub struct StoreConfig {
     pub shards: u32,
     /// The I/O limits shared with the other shards on the disk. With `None`, the shard has its own.
     pub device: Option<Arc<Device>>,
+    /// For the pauses between background writes. With `None`, there are none.
+    pub sleep: Option<Sleep>,
     pub journal: JournalConfig,
     /// The minimum durability of acknowledged appends. A topic's `flush.messages` and `flush.ms` can force a
     /// sync.
@@ -144,6 +150,7 @@ impl StoreConfig {
             shard,
             shards,
             device: None,
+            sleep: None,
             journal: JournalConfig::new(new_journal_id, shard),
             durability: Durability::Sync,
             cache_bytes: 256 << 20,

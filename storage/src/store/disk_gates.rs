@@ -7,7 +7,12 @@
 //! commit, which is unavoidable on such a disk.
 
 use crate::{
-    store::device::{Device, WINDOW_BYTES_MAX, WINDOW_BYTES_MIN},
+    disk::Disk,
+    store::{
+        config::Sleep,
+        device::{Device, WINDOW_BYTES_MAX, WINDOW_BYTES_MIN},
+        pacer::Pacer,
+    },
     wake::{ByteGate, ByteGateGuard, Notify},
     window::Sampler,
 };
@@ -28,8 +33,8 @@ const FREQUENT_COMMITS_MIN: u32 = 20;
 const DEVICE_TIMEOUT_TICKS: u64 = 2;
 
 /// Admission control for the disk I/O of readers, the flusher and other background tasks.
-#[derive(Debug)]
 pub(crate) struct DiskGates {
+    pub pacer: Pacer,
     reads: ByteGate,
     writes: ByteGate,
     /// Determines the limits of `reads` and `writes` while commits are frequent.
@@ -62,6 +67,7 @@ impl DiskGates {
     pub(crate) fn new(device: Option<Arc<Device>>) -> Self {
         let device = device.unwrap_or_else(|| Arc::new(Device::new(1, None)));
         Self {
+            pacer: Pacer::new(None),
             reads: ByteGate::new(WINDOW_BYTES_MAX),
             writes: ByteGate::new(WRITE_BYTES_MAX),
             window: RefCell::new(Sampler::new(Arc::clone(&device.window))),
@@ -73,6 +79,11 @@ impl DiskGates {
             ticks: Cell::default(),
             changed: Notify::default(),
         }
+    }
+
+    /// Enables [`pace`](Self::pace).
+    pub(crate) fn with_timer(self, sleep: Option<Sleep>) -> Self {
+        Self { pacer: Pacer::new(sleep), ..self }
     }
 
     fn window_size(&self) -> usize {
@@ -111,6 +122,12 @@ impl DiskGates {
         IoPermit { _shard: shard, _device: device }
     }
 
+    /// Pauses before a write of `bytes` that no client waits for, while commits are frequent.
+    pub(crate) async fn pace(&self, disk: &impl Disk, bytes: usize) {
+        let is_urgent = || !self.expects_commit() || self.is_under_pressure.get() || self.is_closed.get();
+        self.pacer.pace(disk.elapsed(), bytes, is_urgent).await;
+    }
+
     /// Waits for the device's permit to flush many logs, or until `urgent` completes.
     pub(crate) async fn flush_round_permit(
         &self,
@@ -143,6 +160,7 @@ impl DiskGates {
         self.is_closed.set(true);
         self.report_commits();
         self.changed.notify_all();
+        self.pacer.wake();
     }
 
     fn report_commits(&self) {
@@ -181,6 +199,7 @@ impl DiskGates {
     /// Updates the commit rate, the timeouts and the limits. Call it about once per second.
     pub(crate) fn tick(&self, is_under_pressure: bool) {
         self.commit_rate.tick();
+        self.pacer.tick();
         self.report_commits();
         self.ticks.update(|ticks| ticks + 1);
         self.changed.notify_all();
@@ -191,7 +210,9 @@ impl DiskGates {
     /// Updates and returns the limit on segment write bytes in flight. `is_under_pressure` means that appends
     /// will soon have to wait for the flusher.
     pub(crate) fn limit_writes(&self, is_under_pressure: bool) -> usize {
-        self.is_under_pressure.set(is_under_pressure);
+        if !self.is_under_pressure.replace(is_under_pressure) && is_under_pressure {
+            self.pacer.wake();
+        }
         let is_throttled = self.expects_commit() && !is_under_pressure;
         let limit = if is_throttled { self.window_bytes().min(WRITE_BYTES_MAX) } else { WRITE_BYTES_MAX };
         self.writes.set_limit(limit);

@@ -20,7 +20,7 @@ impl<D: Disk> ShardStore<D> {
             return Ok(());
         }
         // Wait for any flush in progress, which has built its checkpoints in the former format.
-        let lock = self.shared.maintenance.lock().await;
+        let lock = self.shared.lock_maintenance().await;
         self.shared.format_version.set(version);
         for log in self.shared.logs.borrow().iter().flatten() {
             let mut state = log.state.borrow_mut();

@@ -13,6 +13,7 @@
 //! | `checkpoint`, `checkpoint_log` | the offsets up to which partitions are durable in segments |
 //! | `unstable` | logs with open transactions |
 //! | `disk_gates`, `device` | limits on background I/O, for one shard and for all shards on a disk |
+//! | `pacer` | pauses between background writes |
 //! | `space` | free disk space, and the reserve |
 //! | `reservations` | the limit on preallocated space and spare files, and their release |
 //! | `format` | the format version, and the guard against older releases |
@@ -27,6 +28,7 @@ pub(crate) mod disk_gates;
 mod format;
 mod move_in;
 mod move_out;
+pub(crate) mod pacer;
 pub mod read;
 pub(crate) mod recovery;
 pub(crate) mod reservations;
@@ -45,8 +47,8 @@ pub use cleanup::strays::{
     strays_directory,
 };
 pub use config::{
-    CommitEvent, HighWatermarkMode, JournalBypass, PartitionSpec, RecoveryReport, StoreConfig, StoreStats,
-    TopicStatus,
+    CommitEvent, HighWatermarkMode, JournalBypass, PartitionSpec, RecoveryReport, Sleep, StoreConfig,
+    StoreStats, TopicStatus,
 };
 pub use device::Device;
 pub use move_in::{StagedLog, remove_staged, staged_logs};

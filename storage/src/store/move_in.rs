@@ -124,7 +124,7 @@ impl<D: Disk> ShardStore<D> {
         assert!(self.partition(&id).is_none() && !shared.flags.migrating.get(), "{id} cannot be adopted");
         self.all_durable().await?;
         // Prevents a rewrite of the checkpoint file, which would omit this log until `publish_log`.
-        let _lock = shared.maintenance.lock().await;
+        let _lock = shared.lock_maintenance().await;
         let index = shared.reserve_log_index();
         let log = Rc::new(LogInner::new(shared, spec, index));
         // Journal entries from an earlier replica of the partition in this directory must not be replayed.

@@ -117,7 +117,7 @@ impl<D: Disk> ShardStore<D> {
         let was_opened = config.was_opened;
         let mut has_lost_checkpoints = !is_migrating && are_checkpoints_lost(&checkpoints, &scan, was_opened);
         let shard = config.shard;
-        let gates = Rc::new(DiskGates::new(config.device.clone()));
+        let gates = Rc::new(DiskGates::new(config.device.clone()).with_timer(config.sleep.clone()));
         let block_cache_bytes = (config.cache_bytes / 2).min(BLOCK_CACHE_BYTES_MAX);
         let load_retained = async |dir: &Path| {
             RetainedFiles::load(disk.clone(), dir, Rc::clone(&gates), block_cache_bytes, now_ms).await
@@ -339,7 +339,7 @@ impl<D: Disk> ShardStore<D> {
         let commit = self.journal_deletion(id, log_end, leader_epoch).await?;
         self.durable(commit).await?;
 
-        let _lock = self.shared.maintenance.lock().await;
+        let _lock = self.shared.lock_maintenance().await;
         let _write_guard = log.lock_writes().await;
         self.shared.retained.discard(*id, SegmentPosition::MIN..SegmentPosition::MAX);
         // The partition may be created again on another shard, which would not sync this shard's tombstones.
@@ -521,7 +521,7 @@ impl<D: Disk> ShardStore<D> {
         shared.retained.changed.notify_all();
         self.flush().await?;
         {
-            let _lock = shared.maintenance.lock().await;
+            let _lock = shared.lock_maintenance().await;
             let logs: Vec<_> = shared.logs.borrow().iter().flatten().cloned().collect();
             flusher::for_each(&logs, shared.config.log_concurrency(16), async |log| {
                 log.close_active_segment().await

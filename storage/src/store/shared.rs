@@ -88,6 +88,8 @@ pub(crate) struct StoreFlags {
     pub flush_blocked: Cell<bool>,
     /// The file system has no hard links.
     pub cannot_retain: Cell<bool>,
+    /// The flusher runs a round that no caller waits for.
+    pub is_flushing_in_background: Cell<bool>,
     pub has_too_many_spans: Cell<bool>,
     pub failed: RefCell<Option<StorageError>>,
 }
@@ -401,6 +403,11 @@ impl<D: Disk> Shared<D> {
         add(&self.counters.segment_written_bytes, written_bytes as u64);
         self.throttle.on_flush(bytes, self.utilization());
         self.capacity_available.notify_all();
+    }
+
+    /// Takes the maintenance lock.
+    pub(crate) async fn lock_maintenance(&self) -> futures::lock::MutexGuard<'_, ()> {
+        self.gates.pacer.while_blocked(self.maintenance.lock()).await
     }
 
     /// Whether the small batches of busy logs are currently written directly to segments.

@@ -8,7 +8,7 @@ use storage::clock::{MonotonicMs, ValidatedWallClockMs};
 use storage::{
     LogConfig, PartitionSpec, StoreConfig,
     disk::{SimDisk, sim::SimOp},
-    store::Device,
+    store::{Device, Sleep},
     wake::yield_now,
 };
 
@@ -198,4 +198,36 @@ fn new_logs_are_created_before_the_journal_is_short_of_space() {
     let stats = store.run.store.stats();
     assert_eq!((segment_count(store.run.store.disk()), stats.retained_files), (32, 0));
     assert!(stats.flush_rounds > 0);
+}
+
+/// A store whose flusher is in a pause that never expires.
+fn paused() -> Store {
+    let sleep: Sleep = Rc::new(|_| futures::future::pending().boxed_local());
+    let mut store = Store::open_with(StoreConfig { sleep: Some(sleep), ..small_store_config(0, 1) });
+    store.commit();
+    assert_eq!(store.rounds_after_a_minute(), 0);
+    store
+}
+
+#[test]
+fn a_background_round_pauses_only_until_something_waits_for_it() {
+    let waiters: [fn(&mut Store); 3] = [
+        |store| store.run.pool.run_until(store.run.store.flush()).unwrap(),
+        // A large batch, which is written directly to its segment.
+        |store| {
+            let log = store.run.log(&store.specs[0]);
+            (0..4).for_each(|_| {
+                store.run.append_durably(&log, &batch(BatchOptions::default(), 0, 50, 10_000, NOW));
+            });
+        },
+        // More than the cache can pin.
+        |store| (0..30).for_each(|_| store.commit()),
+    ];
+    for wait in waiters {
+        let mut store = paused();
+        let before = store.run.store.stats().flushed_bytes;
+        wait(&mut store);
+        assert!(store.run.store.stats().flushed_bytes > before);
+        store.run.shutdown();
+    }
 }

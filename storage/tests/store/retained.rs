@@ -719,6 +719,24 @@ fn a_drain_verifies_checksums() {
 }
 
 #[test]
+fn a_drain_verifies_base_offsets_and_keeps_the_restored_batch() {
+    let (copies, topic) = (complete_segments(), Topic::new(config()));
+    let log = topic.expected[0].clone();
+    let mut topic = topic.restart(config(), |disk| {
+        copies.iter().for_each(|(content, path)| write(disk, path, content));
+        let data = &data_files(disk)[1];
+        let content = disk.content(data).unwrap();
+        let find = |batch: &[u8]| content.windows(100).position(|bytes| *bytes == batch[..100]);
+        let position = log.chunks(log.len() / 60).filter_map(find).nth(2).unwrap();
+        disk.corrupt(data, position as u64 + 7, 0x10);
+    });
+    topic.run.pool.run_until(topic.run.store.drain()).unwrap();
+    assert_eq!(topic.run.store.stats().damaged_partitions, 1);
+    repair_without_peers(&mut topic);
+    topic.crash().assert_readable();
+}
+
+#[test]
 fn a_stale_batch_in_a_hole_never_replaces_a_corrupt_retained_one() {
     let (copies, topic) = (complete_segments(), Topic::new(config()));
     topic.run.shutdown();

@@ -162,6 +162,7 @@ fn store_config<H: LogsHost>(shard: &Rc<H>) -> StoreConfig {
     );
     let device = &shard.info().devices[position];
     store.device = Some(device.clone());
+    store.sleep = Some(Rc::new(|duration| Box::pin(runtime::sleep(duration))));
     store.journal = JournalConfig {
         file_bytes: config.journal_file_bytes.0,
         oversized_file_bytes: shard.info().unscaled_journal_file_bytes,

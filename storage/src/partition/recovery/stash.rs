@@ -94,7 +94,7 @@ impl<D: Disk> PartitionLog<D> {
     pub async fn discard_stash(&self) -> Result<(), ReadError> {
         let log = &self.inner;
         log.shared.swap_completed.wait_until(|| !log.state.borrow().is_truncating).await;
-        let _lock = log.shared.maintenance.lock().await;
+        let _lock = log.shared.lock_maintenance().await;
         log.state.borrow().check_available()?;
         Ok(log.remove_stash().await?)
     }

@@ -95,7 +95,7 @@ impl<D: Disk> ShardStore<D> {
         log: &Rc<LogInner<D>>,
         change: impl FnOnce(&mut LogState),
     ) -> Result<(), ReadError> {
-        let _lock = self.shared.maintenance.lock().await;
+        let _lock = self.shared.lock_maintenance().await;
         match self.shared.check_writable(true) {
             // Checkpoints may use the last of the reserved space.
             Ok(()) | Err(StorageError::LowSpace { .. }) => {}
@@ -182,7 +182,7 @@ impl<D: Disk> PartitionLog<D> {
     /// The log is not available, or the disk fails.
     pub async fn remove_damaged_files(&self) -> Result<(), ReadError> {
         let log = &self.inner;
-        let _lock = log.shared.maintenance.lock().await;
+        let _lock = log.shared.lock_maintenance().await;
         log.state.borrow().check_available()?;
         for path in log.files_matching(|name| name.ends_with(DAMAGED_SUFFIX)).await? {
             // Damage may have been found since the caller checked.
@@ -201,7 +201,7 @@ impl<D: Disk> PartitionLog<D> {
     /// The log is not available, or the disk fails.
     pub async fn keep_damaged_files(&self) -> Result<(), ReadError> {
         let (log, is_damaged) = (&self.inner, |name: &str| name.ends_with(DAMAGED_SUFFIX));
-        let _lock = log.shared.maintenance.lock().await;
+        let _lock = log.shared.lock_maintenance().await;
         log.state.borrow().check_available()?;
         if !log.files_matching(is_damaged).await?.is_empty() {
             log.rename_with_suffix(is_damaged, LOST_SUFFIX).await?;

@@ -159,7 +159,7 @@ impl<D: Disk> ShardStore<D> {
     ) -> Result<bool, ReadError> {
         let path = log.segment_file(base_offset, &format!("log.repair{DELETED_FILE_SUFFIX}"));
         let (mut rewrite, segment, offsets, truncations_and_repairs) = {
-            let _lock = self.shared.maintenance.lock().await;
+            let _lock = self.shared.lock_maintenance().await;
             log.prepare_for_rewrite(base_offset).await?;
             let (found, truncations_and_repairs, interval) = {
                 let state = log.state.borrow();

@@ -88,7 +88,7 @@ impl<D: Disk> LogInner<D> {
         loop {
             let last_commit = CommitSeq(self.state.borrow().last_commit);
             shared.journal.durable(last_commit).await?;
-            let lock = shared.maintenance.lock().await;
+            let lock = shared.lock_maintenance().await;
             shared.check_healthy()?;
             self.flush(u64::MAX).await.inspect_err(|error| shared.on_flush_error(error))?;
             // A concurrent change of the log start may have added a commit.
@@ -152,7 +152,8 @@ impl<D: Disk> LogInner<D> {
     pub(crate) async fn lock_writes(&self) -> WriteGuard<'_, D> {
         self.waiting_writers.update(|count| count + 1);
         let _waiting = WaitingWriter(self);
-        self.shared.write_lock_released.wait_until(|| self.writer.get().is_none()).await;
+        let released = self.shared.write_lock_released.wait_until(|| self.writer.get().is_none());
+        self.shared.gates.pacer.while_blocked(released).await;
         self.try_lock_writes().expect("the write lock is free")
     }
 
@@ -160,7 +161,7 @@ impl<D: Disk> LogInner<D> {
     /// [`lock_writes`](Self::lock_writes).
     pub(super) async fn lock_writes_for_bypass(&self) -> WriteGuard<'_, D> {
         let is_free = || self.writer.get().is_none() && self.waiting_writers.get() == 0;
-        self.shared.write_lock_released.wait_until(is_free).await;
+        self.shared.gates.pacer.while_blocked(self.shared.write_lock_released.wait_until(is_free)).await;
         self.writer.set(Some(WriteMode::Durable));
         WriteGuard(self)
     }
@@ -326,7 +327,12 @@ impl<D: Disk> LogInner<D> {
     async fn acquire_io_permit(&self, mode: WriteMode, bytes: usize) -> IoPermit<'_> {
         let shared = &self.shared;
         match mode {
-            WriteMode::Flush => shared.gates.write(bytes).await,
+            WriteMode::Flush => {
+                if shared.flags.is_flushing_in_background.get() {
+                    shared.gates.pace(&shared.disk, bytes).await;
+                }
+                shared.gates.write(bytes).await
+            }
             WriteMode::Durable => shared.large_batches.gate.acquire(bytes).await.into(),
         }
     }

@@ -88,7 +88,7 @@ impl<D: Disk> ShardStore<D> {
                     has_flushed = true;
                 }
                 RetentionDecision::DeleteFirst(reason) => {
-                    let _lock = self.shared.maintenance.lock().await;
+                    let _lock = self.shared.lock_maintenance().await;
                     // A flush may have extended the segment during the wait for the lock.
                     if log.retention_decision(now_ms) != RetentionDecision::DeleteFirst(reason) {
                         continue;
@@ -112,7 +112,7 @@ impl<D: Disk> ShardStore<D> {
         if detached.is_empty() {
             return Ok(());
         }
-        let _lock = self.shared.maintenance.lock().await;
+        let _lock = self.shared.lock_maintenance().await;
         // A checkpoint that names a segment must not outlive it.
         checkpoint_logs(&self.shared, &self.checkpoints, &[log.index]).await?;
         for segment in detached {

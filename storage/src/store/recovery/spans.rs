@@ -237,7 +237,7 @@ impl<D: Disk> Shared<D> {
                             span,
                             CopyTarget::Directory(directory),
                             access,
-                            async || {},
+                            async |_| {},
                         )
                         .await?
                     }

@@ -29,6 +29,11 @@ impl<D: Disk> Shared<D> {
     /// for replication and the writers of large batches.
     fn on_commit_started(&self, commit: &Commit) {
         self.gates.on_commit_started();
+        self.gates.pacer.set_appended_bytes(self.counters.appended_bytes.get());
+        if self.flags.is_flushing_in_background.get() {
+            // The flusher cannot notice pressure while it pauses.
+            self.gates.limit_writes(self.is_under_pressure());
+        }
         let (data, charged_bytes) = match &commit.packed {
             // Charging whole blocks limits the number of cached commits.
             Some(packed) => (packed.clone(), commit.bytes),

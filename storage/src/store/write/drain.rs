@@ -89,19 +89,26 @@ fn next_batches(batch_ends: &[u64], position: u64, span_end: u64) -> Vec<Range<u
     ends.scan(0, |start, end| Some(std::mem::replace(start, end)..end)).collect()
 }
 
-/// Verifies the checksums of the `batches` of a piece, and returns whether all match. A corrupt batch is
-/// replaced with the segment's copy if that is intact, as after an interrupted drain or a restore from a
-/// backup. Base offsets and leader epochs, which have no checksum, are left to readers and the scrub.
+/// Verifies the `batches` of a piece, and returns whether all are intact. A corrupt batch is replaced with
+/// the segment's copy if that is intact, as after an interrupted drain or a restore from a backup.
+///
+/// Checksums do not cover base offsets, but a span has no gaps: `next_offset` is the end of the preceding
+/// batch, if known. Leader epochs are left to readers and the scrub.
 async fn verify_piece(
     piece: &mut [u8],
     batches: &[Range<usize>],
     (segment, base_offset): (&impl DiskFile, Offset),
     position: u64,
+    next_offset: &mut Option<i64>,
 ) -> DiskResult<bool> {
     let mut is_intact = !batches.is_empty();
     for range in batches {
-        let batch = &mut piece[range.clone()];
-        if CheckedBatch::parse(batch).is_ok() {
+        let (batch, expected) = (&mut piece[range.clone()], *next_offset);
+        *next_offset = CheckedBatch::parse(batch)
+            .ok()
+            .filter(|batch| expected.is_none_or(|expected| batch.base_offset() == expected))
+            .map(|batch| batch.next_offset());
+        if next_offset.is_some() {
             continue;
         }
         is_intact = false;
@@ -200,19 +207,22 @@ impl<D: Disk> Shared<D> {
         let may_write =
             || self.is_stopping() || !self.needs_flush() || !may_continue() || self.must_drain(file);
         let yield_to_flusher = async || self.retained.changed.wait_until(&may_write).await;
+        let pause = async |bytes| {
+            self.gates.pace(&self.disk, bytes).await;
+            yield_to_flusher().await;
+        };
         for (id, span) in spans {
             yield_to_flusher().await;
             let Some(log) = self.log_by_id(&id).filter(|_| may_continue()) else { return Ok(()) };
-            self.copy_span(&self.retained, id, span, CopyTarget::Log(&log), access, &yield_to_flusher)
-                .await?;
+            self.copy_span(&self.retained, id, span, CopyTarget::Log(&log), access, &pause).await?;
         }
         self.retained.mark_file_drained(file);
         Ok(())
     }
 
     /// Copies a span and syncs the segment. Stops early if the span is removed concurrently. If any bytes are
-    /// corrupt or cannot be copied, the retained file is kept in `strays/`. `pause` runs after each piece,
-    /// while no lock is held.
+    /// corrupt or cannot be copied, the retained file is kept in `strays/`. `pause` runs with the size of
+    /// each piece, after its write and while no lock is held.
     pub(crate) async fn copy_span(
         &self,
         retained: &RetainedFiles<D>,
@@ -220,7 +230,7 @@ impl<D: Disk> Shared<D> {
         span: Span,
         target: CopyTarget<'_, D>,
         access: Access,
-        pause: impl AsyncFn(),
+        pause: impl AsyncFn(usize),
     ) -> Result<(), StorageError> {
         let (log, directory): (_, Option<PathBuf>) = match target {
             CopyTarget::Log(log) => (Some(log), log.state.borrow().has_directory.then(|| log.directory())),
@@ -243,7 +253,7 @@ impl<D: Disk> Shared<D> {
             };
         };
         let (file, mut position, mut is_intact) = (file?, span.range().start, true);
-        let batch_ends = retained.batch_ends(&span, access).await?;
+        let (batch_ends, mut next_offset) = (retained.batch_ends(&span, access).await?, None);
         while let Some(span_end) = current().map(|span| span.range().end).filter(|end| position < *end) {
             let batches = next_batches(&batch_ends, position, span_end);
             let len = batches.last().map_or(PIECE_BYTES.min(span_end - position) as usize, |last| last.end);
@@ -255,8 +265,9 @@ impl<D: Disk> Shared<D> {
             else {
                 break;
             };
+            let (segment, mut end_offset) = ((&file, span.start.segment), next_offset);
             let is_valid =
-                verify_piece(&mut piece[..len], &batches, (&file, span.start.segment), position).await?;
+                verify_piece(&mut piece[..len], &batches, segment, position, &mut end_offset).await?;
             drop(permit);
             let write_guard = match log {
                 Some(log) => Some(log.lock_writes().await),
@@ -273,10 +284,11 @@ impl<D: Disk> Shared<D> {
                 };
                 add(&self.counters.segment_written_bytes, len as u64);
                 self.space.record_used(len as u64);
-                (position, is_intact) = (end, is_intact && is_whole && is_valid && is_filled);
+                (position, next_offset) = (end, end_offset);
+                is_intact &= is_whole && is_valid && is_filled;
             }
             drop((write_guard, piece));
-            pause().await;
+            pause(len).await;
         }
         file.sync_data().await.map_err(StorageError::from).inspect_err(|error| self.fail(error))?;
         if is_intact {
@@ -355,7 +367,7 @@ impl<D: Disk> LogInner<D> {
         }
         self.shared.check_space_to_drain(spans.iter().map(|span| u64::from(span.bytes)).sum()).await?;
         for span in &spans {
-            Box::pin(self.shared.copy_span(retained, self.id, *span, target, Access::Extents, async || {}))
+            Box::pin(self.shared.copy_span(retained, self.id, *span, target, Access::Extents, async |_| {}))
                 .await?;
         }
         retained.mark_spans_drained(self.id, &spans);

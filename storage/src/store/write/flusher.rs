@@ -74,7 +74,10 @@ pub(crate) async fn run<D: Disk>(
             Some(_) => Round::Retain,
             None => Round::Copy { up_to: shared.next_round_end(), logs_max: shared.next_round_logs_max() },
         };
-        match flush_round(&shared, &checkpoints, round).await {
+        shared.flags.is_flushing_in_background.set(true);
+        let flushed = flush_round(&shared, &checkpoints, round).await;
+        shared.flags.is_flushing_in_background.set(false);
+        match flushed {
             Ok(()) => shared.flags.is_out_of_space.set(false),
             Err(StorageError::Disk(error)) if error.is_out_of_space() => {
                 shared.on_out_of_space(&error.into());
@@ -144,7 +147,7 @@ pub(crate) async fn flush_round<D: Disk>(
     checkpoints: &CheckpointLog<D>,
     round: Round,
 ) -> Result<(), StorageError> {
-    let _lock = shared.maintenance.lock().await;
+    let _lock = shared.lock_maintenance().await;
     shared.check_healthy()?;
     let (up_to, logs_max, retained) = match round {
         Round::Copy { up_to, logs_max } => (up_to.min(shared.durable.get()), logs_max, None),
@@ -195,7 +198,7 @@ impl<D: Disk> LogInner<D> {
     /// such as retention. On a full disk the batches stay in the journal.
     pub(crate) async fn flush_early(&self) -> Result<(), StorageError> {
         let shared = &self.shared;
-        let _lock = shared.maintenance.lock().await;
+        let _lock = shared.lock_maintenance().await;
         shared.check_healthy()?;
         if shared.flags.closing.get() {
             // Shutdown flushes all logs, and nothing may be written to the segments after that.

@@ -223,7 +223,7 @@ impl<D: Disk> LogInner<D> {
             state.is_compacted() && active.is_some_and(|s| must_roll(s, &state.config, now_ms))
         };
         if is_roll_due() {
-            let _lock = self.shared.maintenance.lock().await;
+            let _lock = self.shared.lock_maintenance().await;
             let _write_guard = self.lock_writes().await;
             if is_roll_due() {
                 self.roll().await?;
@@ -296,7 +296,7 @@ struct Pass<'a, D: Disk, H> {
 impl<D: Disk, H: CleanerHost> Pass<'_, D, H> {
     async fn run(&self) -> Result<CleanReport, PassError> {
         {
-            let _lock = self.shared().maintenance.lock().await;
+            let _lock = self.shared().lock_maintenance().await;
             self.check_not_abandoned()?;
             self.log.sync_and_checkpoint(self.store).await?;
         }
@@ -362,7 +362,7 @@ impl<D: Disk, H: CleanerHost> Pass<'_, D, H> {
                 .await?;
             remaining = &remaining[consumed..];
         }
-        let _lock = self.shared().maintenance.lock().await;
+        let _lock = self.shared().lock_maintenance().await;
         self.check_not_abandoned()?;
         self.log.state.borrow_mut().set_clean_end(map_end);
         checkpoint_logs(self.shared(), &self.store.checkpoints, &[self.log.index]).await?;
@@ -467,7 +467,7 @@ impl<D: Disk, H: CleanerHost> Pass<'_, D, H> {
             .check_space_for_copy(remaining.iter().map(|s| s.size).sum::<u64>().min(config.segment_bytes))?;
         let mut output = {
             // Partition deletion accesses the directory under this lock.
-            let _lock = self.shared().maintenance.lock().await;
+            let _lock = self.shared().lock_maintenance().await;
             self.check_not_abandoned()?;
             let (interval, buffer_bytes) = (config.index_interval_bytes, self.config.io_buffer_bytes);
             SegmentWriter::create(&self.shared().disk, &path, base_offset, interval, buffer_bytes).await?

@@ -186,7 +186,7 @@ impl<D: Disk> LogInner<D> {
         // not find retained spans of those segments.
         self.drain(SegmentPosition::new(old[0].base_offset, 0)..SegmentPosition::new(end, 0)).await?;
         shared.retained.sync_tombstones().await?;
-        let _lock = shared.maintenance.lock().await;
+        let _lock = shared.lock_maintenance().await;
         let Some(first_index) = self.find_closed_segments(old, end, truncations_and_repairs) else {
             return Ok(false);
         };

@@ -102,6 +102,7 @@ impl<D: Disk> SegmentWriter<D> {
     /// Writes the first `len` pending bytes, which end a block or the segment.
     async fn write(&mut self, len: usize, gates: &DiskGates) -> DiskResult<()> {
         let aligned = block_align(len);
+        gates.pace(&self.disk, aligned).await;
         let _permit = gates.write(aligned).await;
         let mut buffer = self.disk.alloc(aligned);
         buffer[..len].copy_from_slice(&self.pending[..len]);
