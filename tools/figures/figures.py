@@ -21,6 +21,7 @@ from console import console
 from creation import creation
 from curve import curve, write_svg
 from fallback import fallback
+from flushes import flushes
 from kafka import Kafka
 from machine import Broker, Discard, Machine, mean_commit_ms, settle
 from perf_test import perf_test
@@ -331,7 +332,7 @@ def place(before, after):
     return "own" if own > other else "other"
 
 
-SECTIONS = {section.__name__: section for section in (machine_limits, latency, creation, small, throughput, batches, fallback, recycling, cache, tls, million, tail, scrub, repair, partitions, placement, shards, transactions, console, kafka, curve, perf_test, queues, schemas, throttled, tiering, zookeeper)}
+SECTIONS = {section.__name__: section for section in (machine_limits, latency, creation, small, throughput, batches, fallback, recycling, cache, tls, million, tail, flushes, scrub, repair, partitions, placement, shards, transactions, console, kafka, curve, perf_test, queues, schemas, throttled, tiering, zookeeper)}
 # Not measured unless asked for: they need more than this project.
 USUAL = [name for name in SECTIONS if name not in ("kafka", "curve", "perf_test", "queues", "schemas", "throttled", "tiering", "zookeeper")]
 
