@@ -12,9 +12,9 @@ use futures::{StreamExt, TryStreamExt, stream};
 
 use super::blocks::BlockCache;
 use super::format::{
-    self, Extent, ExtentList, FileKind, Index, LOST_SUFFIX, NewSpan, TOMBSTONE_FILES, Tombstone,
-    UNVERIFIED_FILE,
+    self, Extent, ExtentList, FileKind, Index, NewSpan, TOMBSTONE_FILES, Tombstone, UNVERIFIED_FILE,
 };
+use super::markers::Marker;
 use super::table::{FileNumber, SegmentPosition, Span, SpanTable};
 use crate::clock::MonotonicMs;
 use crate::disk::{DELETED_FILE_SUFFIX, Disk, DiskFile, DiskResult, OpenMode};
@@ -60,6 +60,8 @@ pub(crate) struct RetainedFiles<D: Disk> {
     /// Files whose spans are unknown. They count as unused, so recovery must [preserve](Self::link_into)
     /// them.
     damaged: RefCell<Vec<FileNumber>>,
+    /// Files that are missing together with their indexes, and were not marked as lost when loading.
+    vanished: RefCell<Vec<FileNumber>>,
     /// Whether [`UNVERIFIED_FILE`] exists.
     is_unverified: Cell<bool>,
     /// The spans that could not be copied because of damaged data, before their logs were open.
@@ -95,6 +97,7 @@ impl<D: Disk> RetainedFiles<D> {
             unsynced: Cell::default(),
             log: Mutex::default(),
             damaged: RefCell::default(),
+            vanished: RefCell::default(),
             is_unverified: Cell::default(),
             failed_copies: RefCell::default(),
             open_files: RefCell::default(),
@@ -114,13 +117,22 @@ impl<D: Disk> RetainedFiles<D> {
         let numbers = tombstones.iter().map(|tombstone| *tombstone.files.end()).chain(files.last().copied());
         let index_names = self.names(FileKind::Index).await?;
         self.is_unverified.set(index_names.iter().any(|name| name == UNVERIFIED_FILE));
-        let lost: Vec<_> = index_names
-            .iter()
-            .filter_map(|name| FileKind::Index.parse(name.strip_suffix(LOST_SUFFIX)?))
-            .collect();
+        let lost = Marker::Lost.list(&self.disk, &self.shard_dir).await?;
+        let mut live = Marker::Live.list(&self.disk, &self.shard_dir).await?;
         // An index without its data file may be marked as lost later in this start, so its number is taken.
-        let indexed = index_names.iter().filter_map(|name| FileKind::Index.parse(name));
-        self.last_file.set(numbers.chain(indexed).chain(lost.last().copied()).max().unwrap_or(0));
+        let indexed: Vec<_> = index_names.iter().filter_map(|name| FileKind::Index.parse(name)).collect();
+        self.last_file
+            .set(numbers.chain([&indexed, &lost, &live].into_iter().flatten().copied()).max().unwrap_or(0));
+        live.retain(|file| [&files, &indexed, &lost].iter().all(|known| known.binary_search(file).is_err()));
+        if !live.is_empty() {
+            tracing::error!(
+                target: LOGGER,
+                path = %self.directory.display(),
+                files = ?live,
+                "retained journal files and their indexes are lost; see docs/retained-files.md"
+            );
+        }
+        self.vanished.replace(live);
         let mut indexes = stream::iter(files)
             .map(async |file| self.load_spans(file).await.map(|spans| (file, spans)))
             .buffered(CONCURRENT_INDEX_READS);
@@ -185,7 +197,12 @@ impl<D: Disk> RetainedFiles<D> {
     /// Durably marks a file as lost, so that it is ignored if it reappears. A repair moves batches within
     /// their segments, so the file's spans would then cover other batches.
     pub(crate) async fn mark_lost(&self, file: FileNumber) -> Result<(), StorageError> {
-        self.write_marker(&(FileKind::Index.name(file) + LOST_SUFFIX)).await
+        Ok(Marker::Lost.create(&self.disk, &self.shard_dir, file).await?)
+    }
+
+    /// Whether loading has found that the spans of some file are unknown.
+    pub(crate) fn has_unknown_spans(&self) -> bool {
+        !self.damaged.borrow().is_empty() || !self.vanished.borrow().is_empty()
     }
 
     /// Whether segments may have holes that no index describes.
@@ -195,7 +212,9 @@ impl<D: Disk> RetainedFiles<D> {
 
     pub(crate) async fn mark_unverified(&self) -> Result<(), StorageError> {
         if !self.is_unverified.replace(true) {
-            self.write_marker(UNVERIFIED_FILE).await?;
+            let directory = FileKind::Index.directory(&self.shard_dir);
+            self.disk.create_dir_all(&directory).await?;
+            write_file(&self.disk, &directory.join(UNVERIFIED_FILE), &[]).await?;
         }
         Ok(())
     }
@@ -207,13 +226,9 @@ impl<D: Disk> RetainedFiles<D> {
         )
     }
 
-    async fn write_marker(&self, name: &str) -> Result<(), StorageError> {
-        let directory = FileKind::Index.directory(&self.shard_dir);
-        self.disk.create_dir_all(&directory).await?;
-        write_file(&self.disk, &directory.join(name), &[]).await
-    }
-
     async fn remove_index(&self, file: FileNumber) -> DiskResult<()> {
+        // First, because a marker without an index indicates a loss.
+        Marker::Live.remove(&self.disk, &self.shard_dir, file).await?;
         ignore_not_found(self.disk.remove(&self.path(file, FileKind::Index)).await)?;
         ignore_not_found(self.disk.sync_dir(&FileKind::Index.directory(&self.shard_dir)).await)
     }
@@ -275,12 +290,12 @@ impl<D: Disk> RetainedFiles<D> {
         }
     }
 
-    /// Marks damaged files as lost, and removes the remains of files whose creation or deletion a crash
+    /// Updates the markers, and removes the remains of files whose creation or deletion a crash
     /// interrupted. The directory entries that were loaded are durable afterward.
     pub(crate) async fn clean_up(&self) -> Result<(), StorageError> {
         // This must precede any new tombstone. It also keeps a restored index from reviving spans that have
         // ended since.
-        for file in self.damaged_files() {
+        for file in self.damaged_files().into_iter().chain(self.vanished.take()) {
             self.mark_lost(file).await?;
         }
         for kind in [FileKind::Data, FileKind::Index] {
@@ -303,6 +318,11 @@ impl<D: Disk> RetainedFiles<D> {
         }
         if self.table().files().is_empty() {
             return Ok(());
+        }
+        let (marked, damaged) = (Marker::Live.list(&self.disk, &self.shard_dir).await?, self.damaged_files());
+        let files: Vec<_> = self.table().files().keys().copied().collect();
+        for file in files.into_iter().filter(|file| !marked.contains(file) && !damaged.contains(file)) {
+            self.mark_live(file).await?;
         }
         match self.write_tombstones().await {
             Err(error) if error.is_out_of_space() => Ok(()),
@@ -370,8 +390,17 @@ impl<D: Disk> RetainedFiles<D> {
     /// the spans.
     pub(crate) async fn commit(&self, PreparedFile { file, spans }: PreparedFile) -> DiskResult<()> {
         self.disk.sync_dir(&self.directory).await?;
+        self.mark_live(file).await?;
         self.table.borrow_mut().add(file, spans, self.now_ms.get());
         Ok(())
+    }
+
+    /// On a full disk, this is left to the next startup.
+    async fn mark_live(&self, file: FileNumber) -> DiskResult<()> {
+        match Marker::Live.create(&self.disk, &self.shard_dir, file).await {
+            Err(error) if error.is_out_of_space() => Ok(()),
+            created => created,
+        }
     }
 
     /// Ends the spans of a log within `positions`, whose bytes are no longer part of the log.

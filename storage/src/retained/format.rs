@@ -2,10 +2,9 @@
 //! CRC-32C.
 //!
 //! `retained/<number>.data` is a [journal](crate::journal) file. `spans/<number>.index` is created before it
-//! and deleted after it. They have separate directories, so that the loss of either is detected. An empty
-//! `spans/<number>.index.lost` means that the segments have been used without the file, so its spans must not
-//! be loaded. An empty `spans/unverified` means that segments may have holes which no index describes, until
-//! a scrub has read them all.
+//! and deleted after it. They have separate directories, so that the loss of either is detected, and
+//! [markers](super::markers) reveal the loss of both. An empty `spans/unverified` means that segments may have
+//! holes which no index describes, until a scrub has read them all.
 //!
 //! ```text
 //! header
@@ -62,7 +61,6 @@ use crate::types::{Offset, PartitionId, TopicIdPartition};
 pub(super) const DIRECTORY: &str = "retained";
 /// The two copies of the tombstone log. A lost tombstone would revive a span that overlays other records.
 pub(super) const TOMBSTONE_FILES: [&str; 2] = ["tombstones", "tombstones.copy"];
-pub(super) const LOST_SUFFIX: &str = ".lost";
 pub(super) const UNVERIFIED_FILE: &str = "unverified";
 pub(super) const KEPT_SPANS_FILE: &str = "kept-spans";
 const MAGIC: [u8; 8] = *b"RETAINED";

@@ -20,6 +20,7 @@
 //! | `format` | the bytes on disk |
 //! | `table` | the spans of each log |
 //! | `directory` | creating, loading and deleting the files |
+//! | `markers` | which files should exist, and which must not be used |
 //! | `reader`, `blocks` | reading a segment through its spans; sharing reads among partitions |
 //! | `fill` | writing into a hole |
 //! | `offline` | [`SegmentFile`], for tools |
@@ -30,6 +31,7 @@ mod blocks;
 mod directory;
 mod fill;
 mod format;
+mod markers;
 mod offline;
 mod reader;
 mod table;

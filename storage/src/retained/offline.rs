@@ -9,9 +9,8 @@ use std::path::{Path, PathBuf};
 
 use protocol::records::{BatchError, CRC_START, CheckedBatch};
 
-use super::format::{
-    self, DIRECTORY, FileKind, Index, KEPT_SPANS_FILE, LOST_SUFFIX, TOMBSTONE_FILES, Tombstone,
-};
+use super::format::{self, DIRECTORY, FileKind, Index, KEPT_SPANS_FILE, TOMBSTONE_FILES, Tombstone};
+use super::markers::Marker;
 use super::reader::{parts_of, replace_with_copy};
 use super::table::{FileNumber, SegmentPosition, Span, SpanTable};
 use crate::clock::MonotonicMs;
@@ -233,7 +232,7 @@ fn load(source: &Source, id: TopicIdPartition) -> io::Result<SpanTable> {
     for file in
         children(directory).iter().filter_map(|path| FileKind::Data.parse(path.file_name()?.to_str()?))
     {
-        if source.directory(FileKind::Index).join(FileKind::Index.name(file) + LOST_SUFFIX).exists() {
+        if matches!(source, Source::Shard(shard_dir) if shard_dir.join(Marker::Lost.name(file)).exists()) {
             continue;
         }
         let index = match source.open(FileKind::Index, file) {

@@ -103,6 +103,10 @@ fn index_of(data: &Path) -> PathBuf {
     data.parent().unwrap().with_file_name("spans").join(data.file_name().unwrap()).with_extension("index")
 }
 
+fn lost_marker_of(data: &Path) -> PathBuf {
+    data.parent().unwrap().with_file_name(data.file_name().unwrap()).with_extension("lost")
+}
+
 fn contents(disk: &SimDisk, paths: &[PathBuf]) -> Vec<u8> {
     paths.iter().flat_map(|path| disk.content(path).unwrap()).collect()
 }
@@ -520,7 +524,7 @@ fn the_manuals_steps_restore_a_lost_file_after_its_segments_were_salvaged() {
                 futures::executor::block_on(disk.rename(&damaged, &damaged.with_extension(""))).unwrap();
             }
             backup.iter().for_each(|(content, path)| write(disk, path, content));
-            remove(disk, &index_of(&data).with_extension("index.lost"));
+            remove(disk, &lost_marker_of(&data));
         });
         repair_without_peers(&mut topic);
         assert_eq!(topic.run.store.stats().damaged_partitions, 0, "file {number}");
@@ -854,6 +858,53 @@ fn a_lost_file_that_is_put_back_is_set_aside() {
 }
 
 #[test]
+fn files_that_are_lost_with_their_indexes_require_a_scrub_and_are_set_aside_if_put_back() {
+    let topic = Topic::new(config());
+    let backed_up = |disk: &SimDisk| {
+        let is_lost = |path: &PathBuf| path.iter().any(|name| name == "retained" || name == "spans");
+        disk.files().into_iter().filter(is_lost).collect::<Vec<_>>()
+    };
+    let mut backup = Vec::new();
+    let mut topic = topic.restart(config(), |disk| {
+        backup.extend(backed_up(disk).into_iter().map(|path| (disk.content(&path).unwrap(), path)));
+        backup.iter().for_each(|(_, path)| remove(disk, path));
+    });
+    assert!(topic.run.store.needs_scrub());
+    for spec in &topic.specs {
+        let log = topic.run.log(spec);
+        scrub(&mut topic.run, &log);
+    }
+    repair_without_peers(&mut topic);
+    let mut repaired = Vec::new();
+    let topic = topic.restart(config(), |disk| {
+        repaired = contents(disk, &segments(disk));
+        backed_up(disk).iter().for_each(|path| remove(disk, path));
+        backup.iter().for_each(|(content, path)| write(disk, path, content));
+    });
+    let backed_up_data = backup.iter().filter(|(_, path)| path.extension().is_some_and(|it| it == "data"));
+    assert_eq!(files(&topic.disk, "/data/strays", "data").len(), backed_up_data.count());
+    assert!(data_files(&topic.disk).is_empty() && contents(&topic.disk, &segments(&topic.disk)) == repaired);
+}
+
+#[test]
+fn missing_markers_are_created_at_startup() {
+    let topic = Topic::new(config());
+    let markers = files(&topic.disk, "/data/shards", "live");
+    let topic = topic.restart(config(), |disk| markers.iter().for_each(|marker| remove(disk, marker)));
+    let created = files(&topic.disk, "/data/shards", "live");
+    assert!(!markers.is_empty() && markers.iter().all(|marker| created.contains(marker)));
+}
+
+#[test]
+fn drained_files_leave_no_marker() {
+    let mut topic = Topic::new(config());
+    assert_eq!(files(&topic.disk, "/data/shards", "live").len(), data_files(&topic.disk).len());
+    topic.run.pool.run_until(topic.run.store.drain()).unwrap();
+    topic.run.settle();
+    assert!(!topic.crash().run.store.needs_scrub());
+}
+
+#[test]
 fn new_files_do_not_reuse_the_numbers_of_lost_ones() {
     let mut topic = Topic::new(config()).restart(config(), |disk| {
         let is_lost = |path: &&PathBuf| path.iter().any(|name| name == "journal" || name == "retained");
@@ -864,7 +915,7 @@ fn new_files_do_not_reuse_the_numbers_of_lost_ones() {
     let lost: Vec<_> = files(&topic.disk, "/data/shards", "lost");
     let retained = data_files(&topic.disk);
     assert!(!lost.is_empty() && !retained.is_empty());
-    assert!(retained.iter().all(|data| !lost.contains(&index_of(data).with_extension("index.lost"))));
+    assert!(retained.iter().all(|data| !lost.contains(&lost_marker_of(data))));
     let topic = topic.restart(config(), |_| {});
     assert_eq!(files(&topic.disk, "/data/strays", "data"), Vec::<PathBuf>::new());
 }

@@ -111,7 +111,7 @@ impl<D: Disk> Shared<D> {
         &self,
         retained: &RetainedFiles<D>,
     ) -> Result<(), StorageError> {
-        if retained.is_unverified() || !retained.damaged_files().is_empty() {
+        if retained.is_unverified() || retained.has_unknown_spans() {
             self.retained.mark_unverified().await?;
         }
         Ok(())
