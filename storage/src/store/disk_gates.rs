@@ -122,7 +122,7 @@ impl DiskGates {
         IoPermit { _shard: shard, _device: device }
     }
 
-    /// Pauses before a write of `bytes` that no client waits for, while commits are frequent.
+    /// Pauses before a background write of `bytes`, while commits are frequent.
     pub(crate) async fn pace(&self, disk: &impl Disk, bytes: usize) {
         let is_urgent = || !self.expects_commit() || self.is_under_pressure.get() || self.is_closed.get();
         self.pacer.pace(disk.elapsed(), bytes, is_urgent).await;

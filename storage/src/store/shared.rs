@@ -88,8 +88,8 @@ pub(crate) struct StoreFlags {
     pub flush_blocked: Cell<bool>,
     /// The file system has no hard links.
     pub cannot_retain: Cell<bool>,
-    /// The flusher runs a round that no caller waits for.
-    pub is_flushing_in_background: Cell<bool>,
+    /// The flusher runs a round that no caller or other shard waits for.
+    pub is_flush_paced: Cell<bool>,
     pub has_too_many_spans: Cell<bool>,
     pub failed: RefCell<Option<StorageError>>,
 }

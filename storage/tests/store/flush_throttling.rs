@@ -200,10 +200,23 @@ fn new_logs_are_created_before_the_journal_is_short_of_space() {
     assert!(stats.flush_rounds > 0);
 }
 
-/// A store whose flusher is in a pause that never expires.
-fn paused() -> Store {
+fn with_endless_pauses() -> StoreConfig {
     let sleep: Sleep = Rc::new(|_| futures::future::pending().boxed_local());
-    let mut store = Store::open_with(StoreConfig { sleep: Some(sleep), ..small_store_config(0, 1) });
+    StoreConfig { sleep: Some(sleep), ..small_store_config(0, 1) }
+}
+
+#[test]
+fn a_round_does_not_pause_while_it_holds_the_round_permit() {
+    let device = Some(Arc::new(Device::new(2, None)));
+    let mut store =
+        Store::open_with(StoreConfig { device, group_sync_min_logs: LOGS, ..with_endless_pauses() });
+    store.commit();
+    assert_eq!(store.rounds_after_a_minute(), 1);
+}
+
+/// A store whose flusher is in a pause.
+fn paused() -> Store {
+    let mut store = Store::open_with(with_endless_pauses());
     store.commit();
     assert_eq!(store.rounds_after_a_minute(), 0);
     store

@@ -328,7 +328,7 @@ impl<D: Disk> LogInner<D> {
         let shared = &self.shared;
         match mode {
             WriteMode::Flush => {
-                if shared.flags.is_flushing_in_background.get() {
+                if shared.flags.is_flush_paced.get() {
                     shared.gates.pace(&shared.disk, bytes).await;
                 }
                 shared.gates.write(bytes).await

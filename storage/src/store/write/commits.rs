@@ -30,7 +30,7 @@ impl<D: Disk> Shared<D> {
     fn on_commit_started(&self, commit: &Commit) {
         self.gates.on_commit_started();
         self.gates.pacer.set_appended_bytes(self.counters.appended_bytes.get());
-        if self.flags.is_flushing_in_background.get() {
+        if self.flags.is_flush_paced.get() {
             // The flusher cannot notice pressure while it pauses.
             self.gates.limit_writes(self.is_under_pressure());
         }

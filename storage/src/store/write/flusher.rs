@@ -58,7 +58,7 @@ pub(crate) async fn run<D: Disk>(
         let has_many_logs =
             shared.dirty.borrow().len() >= shared.config.group_sync_min_logs && !shared.is_retaining();
         let urgent = shared.flusher_wakeup.wait_until(|| shared.is_stopping() || shared.is_under_pressure());
-        let _permit = if has_many_logs { shared.gates.flush_round_permit(urgent).await } else { None };
+        let permit = if has_many_logs { shared.gates.flush_round_permit(urgent).await } else { None };
         shared.check_healthy()?;
         if shared.flags.closing.get() {
             return Ok(());
@@ -74,9 +74,10 @@ pub(crate) async fn run<D: Disk>(
             Some(_) => Round::Retain,
             None => Round::Copy { up_to: shared.next_round_end(), logs_max: shared.next_round_logs_max() },
         };
-        shared.flags.is_flushing_in_background.set(true);
+        // A pause with the permit would limit the whole disk to the rate of one shard.
+        shared.flags.is_flush_paced.set(permit.is_none());
         let flushed = flush_round(&shared, &checkpoints, round).await;
-        shared.flags.is_flushing_in_background.set(false);
+        shared.flags.is_flush_paced.set(false);
         match flushed {
             Ok(()) => shared.flags.is_out_of_space.set(false),
             Err(StorageError::Disk(error)) if error.is_out_of_space() => {
