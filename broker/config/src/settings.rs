@@ -242,7 +242,8 @@ settings! {
     /// shortly before the fsync. Internal topics and transaction markers are always fsynced first.
     durability: Durability = Durability::Sync;
     /// Size of each journal file. Each shard keeps at least two files, which are zero-filled in advance.
-    /// The defaults of this and the next setting shrink until the journals fit in one eighth of the volume.
+    /// The defaults of this and the next setting shrink until the journals fit in one eighth of the volume,
+    /// and a file in a quarter of the cache.
     journal_file_bytes: ByteSize = ByteSize(64 << 20);
     /// Maximum number of journal files per shard. When all are in use, producers wait until journaled data
     /// has been flushed to segments.

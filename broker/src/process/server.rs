@@ -16,7 +16,7 @@ use broker_config::sources::MergedConfig;
 use broker_config::{ClientListener, Config, HostPort, IoBackend, Listener, host_name};
 use broker_engine::controller::CONTROLLER_SHARD;
 use broker_engine::node::share_sessions::ShareSessions;
-use broker_engine::node::{BrokerInfo, Budgets, Error};
+use broker_engine::node::{BrokerInfo, Budgets, Error, ShardMemory};
 use broker_engine::rejections::Rejections;
 use broker_http::Admin;
 use broker_runtime::clock::DeletionClock;
@@ -78,9 +78,9 @@ pub fn run(
     io.probe(&settings.config, data_dirs.paths())?;
     io.log();
     let unscaled_journal_file_bytes = settings.config.journal_file_bytes.0;
-    for (position, path) in data_dirs.paths().enumerate() {
-        volume::fit_directory(&mut settings, path, data_dirs.ids.shards_at(position, count));
-    }
+    let cache_bytes = ShardMemory::new(&settings.config, shard_memory_bytes, count).cache_bytes;
+    let shard_counts = (0..).map(|position| data_dirs.ids.shards_at(position, count));
+    volume::fit_defaults(&mut settings, data_dirs.paths().zip(shard_counts).collect(), cache_bytes);
     let is_admin_explicit = settings.is_explicit("admin");
     let rejects_unenforced_acls = settings.has_kafka_default_authorizer();
     let mut config = settings.config;

@@ -1,10 +1,10 @@
-//! Scales the defaults of the journal and the free-space reserve down to a small volume.
+//! Scales the defaults of the journal and the free-space reserve down to a small volume or cache.
 
 use std::path::Path;
 
 use broker_config::ByteSize;
 use broker_config::sources::MergedConfig;
-use storage::disk::file_system_space;
+use storage::disk::{FileSystemSpace, file_system_space};
 use storage::store::reusable_journal_file_bytes;
 
 const LOGGER: &str = "broker::process::volume";
@@ -15,6 +15,9 @@ const VOLUME_DIVISOR: u64 = 8;
 /// The minimum journal file size, which holds a batch of the default `message.max.bytes`.
 const JOURNAL_FILE_BYTES_MIN: u64 = 2 << 20;
 const JOURNAL_FILES_MIN: u64 = 4;
+/// A journal file can be retained only if the cache holds all its batches, and more, without pressure.
+const JOURNAL_FILES_PER_CACHE: u64 = 4;
+const JOURNAL_FILE_BYTES_MIN_FOR_CACHE: u64 = 8 << 20;
 
 /// The number of shards whose smallest journals fill half of the volume that holds, or will hold, `data_dir`.
 pub(super) fn shards_max(data_dir: &Path) -> u64 {
@@ -53,6 +56,26 @@ fn fit(MergedConfig { config, origins }: &mut MergedConfig, total_bytes: u64, sh
     }
 }
 
+/// Lowers the default journal file size for a shard with a cache of `cache_bytes` and `available_bytes` of
+/// free disk space.
+fn fit_cache(MergedConfig { config, origins }: &mut MergedConfig, cache_bytes: u64, available_bytes: u64) {
+    let limit_bytes = (cache_bytes / JOURNAL_FILES_PER_CACHE).max(JOURNAL_FILE_BYTES_MIN_FOR_CACHE);
+    // A batch that exceeds a file may need a retry.
+    let batch_bytes = config.topic_defaults.get("message.max.bytes").and_then(|bytes| bytes.parse().ok());
+    let bytes = u64::next_power_of_two(batch_bytes.map_or(0, |bytes: u32| u64::from(bytes) * 2))
+        .max(1 << limit_bytes.ilog2());
+    // Files of another size are removed only after their replacements have been created.
+    let has_space = available_bytes >= bytes * JOURNAL_FILES_MIN;
+    if has_space && bytes < config.journal_file_bytes.0 && !origins.contains_key("journal_file_bytes") {
+        config.journal_file_bytes = ByteSize(bytes);
+        broker_log::info!(
+            cache_bytes,
+            journal_file_bytes = %config.journal_file_bytes,
+            "scaled the journal files to the size of the cache"
+        );
+    }
+}
+
 /// The largest power-of-two journal file size that leaves the reserve free, but at least the minimum size and
 /// the size of reusable files. A changed shard count needs new journals in addition to the old ones.
 fn affordable_file_bytes(headroom_bytes: u64, shards: usize, reusable_bytes: Option<u64>) -> u64 {
@@ -61,10 +84,21 @@ fn affordable_file_bytes(headroom_bytes: u64, shards: usize, reusable_bytes: Opt
     (1 << bytes.ilog2()).max(reusable_bytes.unwrap_or(0) / JOURNAL_FILE_BYTES_MIN * JOURNAL_FILE_BYTES_MIN)
 }
 
-/// Fits the default settings to the size and the free space of a directory's volume.
-pub(super) fn fit_directory(settings: &mut MergedConfig, path: &Path, shards: usize) {
+/// Fits the default settings to a shard's cache, and to the data directories with their numbers of shards.
+pub(super) fn fit_defaults(settings: &mut MergedConfig, directories: Vec<(&Path, usize)>, cache_bytes: u64) {
     // ramfs and some FUSE file systems report no size.
-    let Some(space) = file_system_space(path).ok().filter(|space| space.total_bytes > 0) else { return };
+    let space_of = |path| file_system_space(path).ok().filter(|space| space.total_bytes > 0);
+    let volumes: Vec<_> =
+        directories.into_iter().filter_map(|(path, shards)| Some((path, space_of(path)?, shards))).collect();
+    let available = volumes.iter().map(|(_, space, shards)| space.available_bytes / *shards as u64);
+    fit_cache(settings, cache_bytes, available.min().unwrap_or(u64::MAX));
+    for (path, space, shards) in volumes {
+        fit_directory(settings, path, space, shards);
+    }
+}
+
+/// Fits the default settings to the size and the free space of a directory's volume.
+fn fit_directory(settings: &mut MergedConfig, path: &Path, space: FileSystemSpace, shards: usize) {
     fit(settings, space.total_bytes, shards);
     let headroom_bytes = space.available_bytes.saturating_sub(settings.config.low_space_bytes.0);
     let affordable =
@@ -98,6 +132,26 @@ mod tests {
         let mib = |headroom_mib: u64, reusable| affordable_file_bytes(headroom_mib << 20, 24, reusable) >> 20;
         assert_eq!([mib(0, None), mib(1000, None), mib(8000, None)], [2, 8, 64]);
         assert_eq!([mib(0, Some(64 << 20)), mib(176, Some(2 << 20)), mib(8000, Some(2 << 20))], [64, 2, 64]);
+    }
+
+    #[test]
+    fn a_journal_file_fits_in_a_quarter_of_the_cache() {
+        let mib = |cache_mib: u64| {
+            let mut merged = MergedConfig::default();
+            fit_cache(&mut merged, cache_mib << 20, u64::MAX);
+            merged.config.journal_file_bytes.0 >> 20
+        };
+        assert_eq!([8, 84, 155, 256, 4096].map(mib), [8, 16, 32, 64, 64]);
+    }
+
+    #[test]
+    fn a_small_cache_does_not_shrink_the_files_on_a_full_disk_or_below_the_largest_batch() {
+        let mut merged = MergedConfig::default();
+        fit_cache(&mut merged, 16 << 20, 1 << 20);
+        assert_eq!(merged.config.journal_file_bytes, ByteSize(64 << 20));
+        merged.config.topic_defaults.insert("message.max.bytes".into(), "10000000".into());
+        fit_cache(&mut merged, 16 << 20, u64::MAX);
+        assert_eq!(merged.config.journal_file_bytes, ByteSize(32 << 20));
     }
 
     #[test]

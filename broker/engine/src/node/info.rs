@@ -14,6 +14,7 @@ use coord::security::UserLine;
 use storage::disk::FileAccess;
 use storage::store::Device;
 
+use super::shard_memory::remote_bytes;
 use super::share_sessions::ShareSessions;
 use super::{Budgets, DataDirs, ShardMemory};
 use crate::metrics::history::History;
@@ -103,22 +104,12 @@ impl BrokerInfo {
     }
 
     pub fn shard_memory(&self) -> ShardMemory {
-        let local_bytes = self.shard_memory_bytes - self.shard_remote_bytes();
-        ShardMemory::divide(local_bytes, self.config.socket_request_max_bytes.into())
+        ShardMemory::new(&self.config, self.shard_memory_bytes, self.shard_count())
     }
 
-    /// The part of a shard's memory for tiered storage: at most half.
+    /// The part of a shard's memory for tiered storage.
     pub fn shard_remote_bytes(&self) -> u64 {
-        const BYTES_MIN: u64 = 16 << 20;
-        let requested = self
-            .config
-            .remote_memory
-            .map_or(self.shard_memory_bytes / 8, |total| total.0 / self.shard_count() as u64);
-        if self.config.remote_url.is_some() {
-            requested.max(BYTES_MIN).min(self.shard_memory_bytes / 2)
-        } else {
-            0
-        }
+        remote_bytes(&self.config, self.shard_memory_bytes, self.shard_count())
     }
 
     /// The limit on disk buffers that a shard keeps for reuse.

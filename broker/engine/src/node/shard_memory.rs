@@ -1,5 +1,7 @@
 //! The division of a shard's memory.
 
+use broker_config::Config;
+
 /// The minimum size of a shard's tail cache, which must hold the data that is waiting to be flushed.
 pub const SHARD_CACHE_BYTES_MIN: u64 = 16 << 20;
 /// A fifth of a shard's memory, up to this limit, is reserved for process and allocator overhead.
@@ -7,6 +9,7 @@ const OVERHEAD_BYTES_MAX: u64 = 48 << 20;
 /// Auxiliary caches get a sixth of a shard's data memory, within these bounds.
 const AUXILIARY_BYTES_MIN: u64 = 5 << 20;
 const AUXILIARY_BYTES_MAX: u64 = 80 << 20;
+const REMOTE_BYTES_MIN: u64 = 16 << 20;
 
 /// The parts of a shard's *data memory*, which excludes tiered storage and process and allocator overhead.
 #[derive(Debug, Clone, Copy)]
@@ -20,6 +23,12 @@ pub struct ShardMemory {
 }
 
 impl ShardMemory {
+    /// Divides the whole memory of one of `shards` shards.
+    pub fn new(config: &Config, shard_bytes: u64, shards: usize) -> ShardMemory {
+        let local_bytes = shard_bytes - remote_bytes(config, shard_bytes, shards);
+        ShardMemory::divide(local_bytes, config.socket_request_max_bytes.into())
+    }
+
     /// `memory_bytes` excludes tiered storage.
     pub fn divide(memory_bytes: u64, largest_request_bytes: u64) -> ShardMemory {
         let data_bytes = data_bytes(memory_bytes, largest_request_bytes + SHARD_CACHE_BYTES_MIN);
@@ -34,6 +43,12 @@ impl ShardMemory {
     pub fn reclaimable_bytes(self) -> u64 {
         (self.cache_bytes + self.request_bytes) / 4 * 3
     }
+}
+
+/// The part of a shard's memory for tiered storage: at most half.
+pub(super) fn remote_bytes(config: &Config, shard_bytes: u64, shards: usize) -> u64 {
+    let requested = config.remote_memory.map_or(shard_bytes / 8, |total| total.0 / shards as u64);
+    if config.remote_url.is_some() { requested.max(REMOTE_BYTES_MIN).min(shard_bytes / 2) } else { 0 }
 }
 
 fn data_bytes(memory_bytes: u64, needed_bytes: u64) -> u64 {
