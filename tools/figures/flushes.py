@@ -4,6 +4,7 @@ import argparse
 from typing import Any
 
 from machine import Machine
+
 from tiering import bucket, flags
 
 PACED = ["--rate", "10k", "--size", "1KiB", "--linger-ms", "0", "--partitions", "4", "--warmup", "2s", "--duration", "14s"]
