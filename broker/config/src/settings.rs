@@ -325,7 +325,7 @@ settings! {
 
     /// Enable compaction of topics with `cleanup.policy=compact`. (Kafka: `log.cleaner.enable`)
     log_cleaner_enable as "log.cleaner.enable": bool = true;
-    /// Number of idle-priority threads for compaction. Each shard compacts one partition at a time.
+    /// Number of low-priority threads for compaction. Each shard compacts one partition at a time.
     /// (Kafka: `log.cleaner.threads`)
     log_cleaner_threads as "log.cleaner.threads": u32 = 1;
     /// Time to wait before checking again when no log needs compaction. (Kafka: `log.cleaner.backoff.ms`)

@@ -7,7 +7,7 @@
 //! - `tcp`, `disk`: sockets and files on that ring; `probe`: disables polled disk I/O; `uring`: checks at
 //!   startup that io_uring is available;
 //! - `mesh`: calls between shards; `inbox`: wakeups between them; `placement`: shard ids;
-//! - `background`: long computations on idle-priority threads;
+//! - `background`: long computations on low-priority threads;
 //! - `allocator`, `small_blocks`, `memory`: memory allocation; `budget`: a shard's memory for requests in
 //!   flight;
 //! - `cores`, `cgroup`, `limits`, `descriptors`: the resources that the process may use;

@@ -10,7 +10,7 @@
 //! `DmaBuffer` can only be written as a whole, while we write a prefix; and a buffer that was
 //! [split](IoBuf::split_to) is read at its front while it is filled at its back.
 
-use super::{BLOCK, block_align, prefault::IdleThread};
+use super::{BLOCK, block_align, prefault::PrefaultThread};
 use bytes::Bytes;
 use glommio::io::DmaBuffer;
 use std::{
@@ -43,7 +43,7 @@ struct PoolInner {
     max_free_bytes: usize,
     free: Mutex<FreeList>,
     /// The thread that prefaults spare chunks. `None` if it could not be spawned.
-    prefault: OnceLock<Option<IdleThread>>,
+    prefault: OnceLock<Option<PrefaultThread>>,
 }
 
 #[derive(Default)]
@@ -110,7 +110,7 @@ impl BufferPool {
                 && free.free_bytes + CHUNK_BYTES <= inner.max_free_bytes
         };
         if lacks_chunks(&self.inner)
-            && let Some(thread) = self.inner.prefault.get_or_init(|| IdleThread::start().ok())
+            && let Some(thread) = self.inner.prefault.get_or_init(|| PrefaultThread::start().ok())
         {
             let inner = Arc::clone(&self.inner);
             thread.offer(move || {

@@ -1,21 +1,23 @@
-//! A thread that prepares large buffers while its core is idle. The first use of their pages can take
-//! milliseconds.
+//! A thread that prepares large buffers in advance. The first use of their pages can take milliseconds.
 
 use std::io;
 use std::sync::mpsc::{self, SyncSender};
 
-/// A thread that runs jobs at idle priority, and exits when this handle is dropped.
-pub(super) struct IdleThread(SyncSender<Box<dyn FnOnce() + Send>>);
+/// Not SCHED_IDLE, with which a killed process needs seconds to exit on busy cores.
+const NICE: i32 = 10;
 
-impl IdleThread {
+/// A thread that runs jobs at low priority, and exits when this handle is dropped.
+pub(super) struct PrefaultThread(SyncSender<Box<dyn FnOnce() + Send>>);
+
+impl PrefaultThread {
     pub(crate) fn start() -> io::Result<Self> {
         let (sender, jobs) = mpsc::sync_channel::<Box<dyn FnOnce() + Send>>(1);
         std::thread::Builder::new().name("prefault".to_owned()).spawn(move || {
-            // SAFETY: the call only reads the parameters. If it fails, the thread keeps its priority.
-            unsafe { libc::sched_setscheduler(0, libc::SCHED_IDLE, &std::mem::zeroed()) };
+            // SAFETY: the call takes no pointers. If it fails, the thread keeps its priority.
+            unsafe { libc::setpriority(libc::PRIO_PROCESS, 0, NICE) };
             jobs.into_iter().for_each(|job| job());
         })?;
-        Ok(IdleThread(sender))
+        Ok(PrefaultThread(sender))
     }
 
     /// Queues `job`, or drops it if another job is already queued.

@@ -1,7 +1,7 @@
 //! Converts between record batches and message sets, only for clients before Kafka 0.11.
 //!
 //! Small uncompressed data is converted inline. Everything else, especially recompression, runs on the
-//! idle-priority threads of `broker_runtime::background`, so that it does not block the shard.
+//! low-priority threads of `broker_runtime::background`, so that it does not block the shard.
 
 use broker_runtime::Background;
 use broker_runtime::budget::{self, Budget};

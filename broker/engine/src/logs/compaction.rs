@@ -1,7 +1,7 @@
 //! Schedules log compaction on a shard, and limits its memory and I/O rate. The cleaner itself is in
 //! `storage`.
 //!
-//! Each shard cleans one log at a time. Key hashing and record filtering run on idle-priority threads, so
+//! Each shard cleans one log at a time. Key hashing and record filtering run on low-priority threads, so
 //! that they do not delay produce and fetch requests on the same cores. The shard only moves data between
 //! those threads and the disk, one buffer at a time.
 

@@ -15,7 +15,7 @@ pub trait LogsHost: DataHost<Disk = DirectDisk> + MetadataHost {
     /// The signal that the shard watchdog monitors.
     fn progress_signal(&self) -> &Arc<ProgressSignal>;
 
-    /// Idle-priority threads.
+    /// Low-priority threads.
     fn background(&self) -> &Background;
 
     /// The replicas that this shard is moving to other directories.

@@ -61,7 +61,7 @@ pub struct Shard {
     pub metrics: ShardMetrics,
     /// Monitored by the shard watchdog.
     pub progress_signal: Arc<ProgressSignal>,
-    /// Idle-priority threads, shared by all shards.
+    /// Low-priority threads, shared by all shards.
     pub background: Background,
     /// Links to the cluster's other nodes.
     pub cluster: Rc<Cluster>,

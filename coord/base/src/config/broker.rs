@@ -114,7 +114,7 @@ pub static DYNAMIC_CONFIGS: &[ConfigDefinition] = &[
         importance: Importance::Medium,
         synonyms: &[],
         support: Support::Full,
-        documentation: "The number of idle-priority threads used for compaction.",
+        documentation: "The number of low-priority threads used for compaction.",
     },
     ConfigDefinition {
         name: "max.connections",

@@ -17,7 +17,7 @@ impl Default for CleanerConfig {
     }
 }
 
-/// The services that the cleaner needs from its shard. The broker uses idle-priority threads and a rate
+/// The services that the cleaner needs from its shard. The broker uses low-priority threads and a rate
 /// limit; tests run the work inline.
 #[allow(async_fn_in_trait, reason = "hosts belong to one executor; no caller wants a Send bound")]
 pub trait CleanerHost {

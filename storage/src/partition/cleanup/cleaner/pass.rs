@@ -40,7 +40,7 @@ use crate::types::{Offset, TopicIdPartition};
 const LOGGER: &str = "storage::partition::cleaner::pass";
 
 /// The depth of the queues between reading, filtering and writing. They let I/O and CPU work overlap, and
-/// give an idle-priority thread more work each time it is scheduled.
+/// give a low-priority thread more work each time it is scheduled.
 const QUEUE_DEPTH: usize = 4;
 
 /// The result of a pass.
