@@ -72,6 +72,7 @@ impl Preflight {
             problems.record(super::sequence::check(&config.data_dir));
         }
         warnings.extend(cluster_id_warning(config));
+        warnings.extend(loopback_warning(config));
         if let Some(file) = config.ready_file.as_ref().filter(|file| !file.starts_with(&config.data_dir)) {
             let directory = Path::new(".").join(file.parent().unwrap_or(file));
             problems.record(
@@ -171,6 +172,21 @@ impl Preflight {
             io.fallback_reasons.iter().map(|reason| format!("the broker will use epoll: {reason}"));
         Ok(warnings.into_iter().chain(offline).chain(fallback).collect())
     }
+}
+
+/// Warns if a broker in a cluster of several hosts accepts clients only from its own.
+fn loopback_warning(config: &Config) -> Option<String> {
+    let voters = config.controller_quorum_voters.0.iter().map(|voter| &voter.address);
+    let mut nodes = voters.chain(&config.controller_quorum_bootstrap_servers.0);
+    let remote = nodes.find(|address| !address.is_loopback())?;
+    let listeners = config.client_listeners().ok().filter(|_| config.process_roles.broker())?;
+    let is_local =
+        |listener: &Listener| listener.advertise.as_ref().unwrap_or(&listener.listen).is_loopback();
+    listeners.iter().all(is_local).then(|| {
+        format!(
+            "this broker advertises only loopback addresses, but its cluster includes {remote}; set listen to an address that clients on other hosts can reach"
+        )
+    })
 }
 
 /// The names and addresses of the ports that the broker must bind in order to start.

@@ -72,3 +72,15 @@ fn a_new_cluster_and_its_rolling_restart_log_no_warnings() {
         logs.lines().filter(|line| line.contains(" WARN ") || line.contains(" ERROR ")).collect();
     assert!(warnings.is_empty(), "{warnings:#?}");
 }
+
+#[test]
+fn brokers_that_advertise_the_same_address_are_reported() {
+    let mut cluster = RunningCluster::start_controllers(1, &SETTINGS);
+    let broker = cluster.join(2, &[]);
+    let _other = cluster.join(3, &[&format!("advertise={}", broker.kafka)]);
+    wait_until(|| kinds_in_metrics(&cluster) == ["advertised_address"]);
+    let expected = format!("brokers 2, 3 advertise the same address {}", broker.kafka);
+    wait_until(|| get(&broker, "/v1/cluster")["problems"].to_string().contains(&expected));
+    let (code, error) = try_brokerctl(&broker, "cluster --check", "").unwrap_err();
+    assert!(code == 1 && error.contains(&expected), "{error}");
+}

@@ -9,7 +9,7 @@ use std::ops::AddAssign;
 use coord_base::config::{TopicDefaults, replication_config};
 use coord_base::names::is_internal;
 
-use crate::{BrokerRegistration, PartitionImage, TopicImage};
+use crate::{BrokerRegistration, PartitionImage, TopicImage, advertised};
 
 pub use storage::data_dir::FormatVersion;
 
@@ -26,6 +26,8 @@ pub enum ProblemKind {
     NoController,
     /// A registered broker is fenced.
     BrokerDown,
+    /// Brokers advertise the same address, or only some of them advertise loopback.
+    AdvertisedAddress,
     /// A voter does not respond to the leader, or its vote does not count.
     VoterUnresponsive,
     /// A node has committed metadata that the quorum has lost.
@@ -57,9 +59,10 @@ pub enum ProblemKind {
 impl ProblemKind {
     /// The kinds that the active controller can see. Each broker reports unavailable coordinators in a metric
     /// of its own.
-    pub const VISIBLE_TO_CONTROLLER: [ProblemKind; 11] = [
+    pub const VISIBLE_TO_CONTROLLER: [ProblemKind; 12] = [
         Self::NoController,
         Self::BrokerDown,
+        Self::AdvertisedAddress,
         Self::VoterUnresponsive,
         Self::Diverged,
         Self::TwoVoters,
@@ -76,6 +79,7 @@ impl ProblemKind {
         match self {
             Self::NoController => "no_controller",
             Self::BrokerDown => "broker_down",
+            Self::AdvertisedAddress => "advertised_address",
             Self::VoterUnresponsive => "voter_silent",
             Self::Diverged => "diverged",
             Self::Strays => "strays",
@@ -337,7 +341,7 @@ impl Observation {
         Observation {
             brokers_down: down.iter().map(|broker| broker.id.0).collect(),
             partitions,
-            reported: damaged.chain(degraded).collect(),
+            reported: damaged.chain(degraded).chain(advertised::problems(up.iter().copied())).collect(),
             ..Observation::default()
         }
     }

@@ -17,6 +17,7 @@
 //! - [`cordon`]: directories that get no new replicas;
 //! - [`balance`]: rebalancing plans for existing replicas.
 
+pub mod advertised;
 mod backup;
 pub mod balance;
 mod conflict;

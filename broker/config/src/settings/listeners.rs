@@ -119,7 +119,7 @@ pub(crate) fn split_listener_key(key: &str) -> Option<(&str, &'static str)> {
 /// The name of the listener that `listen` sets up.
 pub(crate) const MAIN_LISTENER: &str = "PLAINTEXT";
 /// The name of the internal listener in a broker registration.
-pub const CLUSTER_LISTENER: &str = "CLUSTER";
+pub const CLUSTER_LISTENER: &str = coord::metadata::advertised::CLUSTER_LISTENER;
 
 /// The name in the per-listener settings of `zookeeper_listen`.
 pub const ZOOKEEPER_LISTENER: &str = "ZOOKEEPER";

@@ -6,6 +6,7 @@ use crate::client::{
     Client, ClientError, DamagedReplica, LogDir, OFFSETS_TOPIC, Topic, UnavailableCoordinator, code_text,
 };
 use coord::health::{Member, Observation, PartitionProblems, Problem, ProblemKind};
+use coord::metadata::advertised::{Advertised, listener_problems};
 use protocol::error::ErrorCode;
 
 use super::super::log::damage_text;
@@ -122,6 +123,16 @@ impl Cluster {
             })
         });
         let down = self.brokers.iter().filter(|broker| broker.info.is_fenced);
+        let up = self.brokers.iter().map(|broker| &broker.info).filter(|info| !info.is_fenced);
+        let addresses = up.filter_map(|info| {
+            let (host, port) = info.address.rsplit_once(':')?;
+            Some(Advertised {
+                broker: info.id,
+                host: host.trim_matches(['[', ']']),
+                port: port.parse().ok()?,
+            })
+        });
+        let addresses: Vec<_> = addresses.collect();
         Observation {
             lacks_controller: self.lacks_controller,
             brokers_down: down.map(|broker| broker.info.id).collect(),
@@ -132,7 +143,7 @@ impl Cluster {
                 under_min_isr: self.count(|health| health.is_under_min_isr),
                 min_isr_mismatch: self.count(|health| health.has_min_isr_mismatch),
             },
-            reported: self.broker_problems.problems(),
+            reported: [self.broker_problems.problems(), listener_problems(&addresses)].concat(),
         }
     }
 

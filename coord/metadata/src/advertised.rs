@@ -1,0 +1,91 @@
+//! Detects advertised addresses that would send clients to the wrong broker.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+
+use crate::BrokerRegistration;
+use crate::health::{Problem, ProblemKind};
+
+/// The name under which a node registers its internal listener.
+pub const CLUSTER_LISTENER: &str = "CLUSTER";
+
+const ADVICE: &str = "give each broker its own address in listen, advertise or advertised.listeners";
+
+/// The address that a running broker advertises for one listener.
+#[derive(Debug, Clone, Copy)]
+pub struct Advertised<'a> {
+    pub broker: i32,
+    pub host: &'a str,
+    pub port: i32,
+}
+
+impl Advertised<'_> {
+    fn is_loopback(&self) -> bool {
+        self.host.eq_ignore_ascii_case("localhost")
+            || self.host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback())
+    }
+}
+
+/// The problems of all listeners of `brokers`. Fenced brokers are ignored, because a replacement may reuse
+/// their address.
+pub fn problems<'a>(brokers: impl Iterator<Item = &'a BrokerRegistration>) -> Vec<Problem> {
+    let mut listeners: BTreeMap<&str, Vec<Advertised<'_>>> = BTreeMap::new();
+    for broker in brokers.filter(|broker| !broker.fenced) {
+        // Clients never get the internal listener's address.
+        for endpoint in broker.endpoints.iter().filter(|endpoint| endpoint.listener != CLUSTER_LISTENER) {
+            let address =
+                Advertised { broker: broker.id.0, host: &endpoint.host, port: endpoint.port.into() };
+            listeners.entry(&endpoint.listener).or_default().push(address);
+        }
+    }
+    listeners.values().flat_map(|addresses| listener_problems(addresses)).collect()
+}
+
+/// The problems of one listener. Distinct loopback addresses on all brokers are valid: on one host, or with
+/// the published ports of containers.
+pub fn listener_problems(addresses: &[Advertised<'_>]) -> Vec<Problem> {
+    let mut owners: BTreeMap<(String, i32), Vec<String>> = BTreeMap::new();
+    for Advertised { broker, host, port } in addresses {
+        owners.entry((host.to_lowercase(), *port)).or_default().push(broker.to_string());
+    }
+    let shared =
+        owners.into_iter().filter(|(_, brokers)| brokers.len() > 1).map(|((host, port), brokers)| {
+            format!("brokers {} advertise the same address {host}:{port}; {ADVICE}", brokers.join(", "))
+        });
+    let has_remote = addresses.iter().any(|address| !address.is_loopback());
+    let loopback = addresses.iter().filter(|address| has_remote && address.is_loopback()).map(
+        |Advertised { broker, host, port }| {
+            format!("broker {broker} advertises {host}:{port}, which other hosts cannot reach; {ADVICE}")
+        },
+    );
+    shared.chain(loopback).map(|text| Problem { kind: ProblemKind::AdvertisedAddress, text }).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn texts(addresses: &[(&str, i32)]) -> Vec<String> {
+        let addresses: Vec<_> =
+            (1..).zip(addresses).map(|(broker, &(host, port))| Advertised { broker, host, port }).collect();
+        let problems = listener_problems(&addresses).into_iter();
+        problems.map(|problem| problem.text.replace(ADVICE, "…")).collect()
+    }
+
+    #[test]
+    fn a_shared_address_is_reported_once_whatever_its_case() {
+        assert_eq!(
+            texts(&[("Kafka", 9092), ("kafka", 9093), ("kafka", 9092)]),
+            ["brokers 1, 3 advertise the same address kafka:9092; …"]
+        );
+    }
+
+    #[test]
+    fn loopback_is_a_problem_only_beside_other_addresses() {
+        assert_eq!(texts(&[("localhost", 9092), ("127.0.0.1", 9093), ("::1", 9094)]), [""; 0]);
+        assert_eq!(
+            texts(&[("10.0.0.1", 9092), ("127.0.0.1", 9092)]),
+            ["broker 2 advertises 127.0.0.1:9092, which other hosts cannot reach; …"]
+        );
+    }
+}
