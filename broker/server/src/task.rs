@@ -3,7 +3,7 @@
 use std::cell::{Cell, OnceCell, RefCell};
 use std::net::TcpListener;
 use std::rc::Rc;
-use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
@@ -205,7 +205,7 @@ impl ShardTask {
         }
         // Open the network layer before any shard accepts clients, because their connections may move to this
         // shard.
-        let net = open_net(&shard, self.connection_count);
+        let net = open_net(&shard, Arc::clone(&self.connection_count));
         if let Some(limits) = self.per_ip {
             shard.http.per_ip.get_or_init(|| Arc::clone(&limits));
             net.per_ip.get_or_init(|| limits);
@@ -258,6 +258,7 @@ impl ShardTask {
         if id == CONTROLLER_SHARD {
             runtime::spawn(reload::reload_on_change(Rc::clone(&shard), self.listener_tls));
             controller::membership::wait_until_unfenced(&*shard).await;
+            controller::membership::warn_of_address_problems(&*shard);
             discovery::wait_for_bootstrap_users(&shard).await;
         }
         if let Some(hook) = self.provision {
@@ -270,7 +271,8 @@ impl ShardTask {
         drop(registration);
         if id == CONTROLLER_SHARD {
             let timeout = Duration::from_millis(info.config.shutdown_timeout_ms);
-            controller::membership::controlled_shutdown(&shard, timeout).await;
+            let has_clients = || self.connection_count.load(Ordering::Relaxed) > 0;
+            controller::membership::controlled_shutdown(&shard, timeout, has_clients).await;
         }
         report_phase(Phase::ControlledShutdown);
 

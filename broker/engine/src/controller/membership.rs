@@ -10,7 +10,7 @@ use std::time::Duration;
 use broker_runtime::placement::ShardId;
 use coord::config::list_elements;
 use coord::metadata::decide::FEATURES;
-use coord::metadata::{Endpoint, PRIMARY_DIRECTORY};
+use coord::metadata::{Endpoint, PRIMARY_DIRECTORY, advertised};
 use coord::types::BrokerId;
 use futures::future::select;
 use protocol::ErrorCode;
@@ -26,6 +26,7 @@ use super::config::millis;
 use super::control::call_controller;
 use super::host::{ControllerHost, wait_for_image};
 use super::{ControllerError, rejoin};
+use crate::metadata::departures::REDIRECT_PERIOD;
 
 const LOGGER: &str = "broker::controller::membership";
 
@@ -281,6 +282,13 @@ pub async fn wait_until_unfenced<H: ControllerHost>(shard: &H) {
     }
 }
 
+/// Logs the advertised addresses of the cluster that would send clients to the wrong broker.
+pub fn warn_of_address_problems(shard: &impl ControllerHost) {
+    for problem in advertised::problems(shard.image().brokers()) {
+        broker_log::warn!("{}", problem.text);
+    }
+}
+
 /// Sends one heartbeat. Returns whether the broker is fenced.
 async fn heartbeat<H: ControllerHost>(shard: &Rc<H>) -> Result<Result<bool, ErrorCode>, ControllerError> {
     let membership = &shard.metadata().membership;
@@ -325,7 +333,11 @@ async fn heartbeat<H: ControllerHost>(shard: &Rc<H>) -> Result<Result<bool, Erro
 
 /// Requests a controlled shutdown, and waits up to `timeout` until leadership has moved to other brokers
 /// wherever possible. A quorum leader also transfers that role.
-pub async fn controlled_shutdown<H: ControllerHost>(shard: &Rc<H>, timeout: Duration) {
+pub async fn controlled_shutdown<H: ControllerHost>(
+    shard: &Rc<H>,
+    timeout: Duration,
+    has_clients: impl Fn() -> bool,
+) {
     let config = shard.controller_config();
     if config.is_standalone() {
         return;
@@ -347,7 +359,14 @@ pub async fn controlled_shutdown<H: ControllerHost>(shard: &Rc<H>, timeout: Dura
                 break;
             }
         }
-        if !membership.is_shutdown_approved.get() {
+        if membership.is_shutdown_approved.get() {
+            // Clients learn the new leaders and coordinators from this broker's error responses.
+            let until = deadline.min(shard.now_ms() + millis(REDIRECT_PERIOD));
+            let has_successor = || shard.image().brokers().any(|broker| !broker.fenced);
+            while has_clients() && has_successor() && shard.now_ms() < until {
+                shard.sleep(RETRY_BACKOFF / 10).await;
+            }
+        } else {
             broker_log::warn!(
                 "the active controller did not approve the controlled shutdown; stopping anyway"
             );

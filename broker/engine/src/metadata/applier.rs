@@ -34,6 +34,7 @@ pub async fn apply_records<H: MetadataHost>(
         let removed = removed_topic(host, record);
         assignment::before_replay(host, record).await.map_err(|error| store_failed(&**host, &error))?;
         host.shard_image().replay(record).map_err(failed)?;
+        host.shard_image().departures.on_record_replayed(record, || host.now_ms());
         host.groups().metadata_cache.on_record_replayed(record);
         // Refresh once per run of config records, because the records that follow may depend on them.
         if affects_broker_config(record) && !records.get(index + 1).is_some_and(affects_broker_config) {

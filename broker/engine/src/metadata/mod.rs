@@ -4,11 +4,13 @@
 //! - `backlog`: committed entries that have not been applied yet;
 //! - `applier`: applies them in order, to the partition logs (`assignment`), the image, the `replicas` and
 //!   the coordinators;
+//! - `departures`: brokers that were just fenced;
 //! - `error`: why a metadata change failed.
 
 pub mod applier;
 pub mod assignment;
 pub mod backlog;
+pub mod departures;
 mod error;
 mod host;
 pub mod replicas;

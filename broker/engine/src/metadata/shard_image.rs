@@ -6,28 +6,32 @@ use std::rc::Rc;
 use coord::metadata::{MetadataImage, MetadataRecord, ReplayError};
 
 use super::backlog::CommittedChange;
+use super::departures::Departures;
 
 /// A copy-on-write metadata image, initially empty.
 #[derive(Default)]
-pub struct ShardImage(RefCell<Rc<MetadataImage>>);
+pub struct ShardImage {
+    image: RefCell<Rc<MetadataImage>>,
+    pub departures: Departures,
+}
 
 impl ShardImage {
     /// Returns the image. Do not hold it across an `await`: the next change would have to copy it.
     pub fn current(&self) -> Rc<MetadataImage> {
-        Rc::clone(&self.0.borrow())
+        Rc::clone(&self.image.borrow())
     }
 
     pub fn replay(&self, record: &MetadataRecord) -> Result<(), ReplayError> {
-        Rc::make_mut(&mut self.0.borrow_mut()).replay(record)
+        Rc::make_mut(&mut self.image.borrow_mut()).replay(record)
     }
 
     /// See [`MetadataImage::forget_topic`].
     pub(super) fn forget_topic(&self, topic_id: uuid::Uuid) {
-        Rc::make_mut(&mut self.0.borrow_mut()).forget_topic(topic_id);
+        Rc::make_mut(&mut self.image.borrow_mut()).forget_topic(topic_id);
     }
 
     pub fn replace(&self, image: Rc<MetadataImage>) {
-        self.0.replace(image);
+        self.image.replace(image);
     }
 
     /// Applies a change to the image only. Used while loading, when the shard has no logs yet.

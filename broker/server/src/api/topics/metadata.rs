@@ -181,8 +181,8 @@ impl<'a> ResponseBuilder<'a> {
         }
     }
 
-    /// The unfenced brokers, or this one if there are none, as while a whole cluster restarts. After an empty
-    /// list, librdkafka 2.10 and later drop all brokers and never reconnect (librdkafka issue 5301).
+    /// The unfenced and departing brokers, or this one if there are none, as while a whole cluster restarts.
+    /// After an empty list, librdkafka 2.10 and later drop all brokers and never reconnect (its issue 5301).
     fn brokers(&self) -> Vec<MetadataResponseBroker<'a>> {
         let ResponseBuilder { call, image, .. } = *self;
         let entry = |id: BrokerId, host: &'a str, port: u16, rack: Option<&'a str>| MetadataResponseBroker {
@@ -192,11 +192,14 @@ impl<'a> ResponseBuilder<'a> {
             rack: rack.map(Cow::Borrowed),
             ..Default::default()
         };
-        let unfenced = image.brokers().filter(|broker| !broker.fenced).filter_map(|broker| {
-            let endpoint = broker.endpoint(call.listener())?;
-            Some(entry(broker.id, &endpoint.host, endpoint.port, broker.rack.as_deref()))
-        });
-        let mut brokers: Vec<_> = unfenced.collect();
+        let is_departing =
+            |id| call.shard.metadata.image.departures.is_departing(id, broker_runtime::clock::monotonic_ms());
+        let listed =
+            image.brokers().filter(|broker| !broker.fenced || is_departing(broker.id)).filter_map(|broker| {
+                let endpoint = broker.endpoint(call.listener())?;
+                Some(entry(broker.id, &endpoint.host, endpoint.port, broker.rack.as_deref()))
+            });
+        let mut brokers: Vec<_> = listed.collect();
         if brokers.is_empty() {
             let (config, address) = (&call.shard.broker.config, &call.local_listener().advertised);
             let id = BrokerId(config.node_id);
