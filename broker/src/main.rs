@@ -4,7 +4,7 @@ use std::process::ExitCode;
 
 use broker::process::ports::PortTable;
 use broker::process::preflight::{Preflight, Problems};
-use broker::process::{local_cluster, server, signals};
+use broker::process::{fit_request_limit, local_cluster, server, signals};
 use broker_config::sources::MergedConfig;
 use broker_config::sources::from_kafka::{chroot_of, port_of};
 use broker_config::{Flags, LogFormat, example, read, read_all};
@@ -65,7 +65,11 @@ fn run(flags: &Flags) -> Result<(), Error> {
         print!("{}", example::render(&loaded));
         return Ok(());
     }
-    let loaded = read_all(file, std::env::vars_os(), &overrides)?;
+    let mut loaded = read_all(file, std::env::vars_os(), &overrides)?;
+    let mut warnings = Vec::from_iter(loaded.data_dir_warning.take());
+    if loaded.from_kafka.has_setting("socket_request_max_bytes") {
+        warnings.extend(fit_request_limit(&mut loaded.merged.config));
+    }
     let mut problems = Problems::default();
     for problem in &loaded.problems {
         problems.record::<()>(Err(problem));
@@ -73,7 +77,7 @@ fn run(flags: &Flags) -> Result<(), Error> {
     let connect = loaded.from_kafka.zookeeper_connect();
     let local_zookeeper = connect.and_then(|connect| Some((port_of(connect)?, chroot_of(connect))));
     let remote_connect = connect.filter(|_| local_zookeeper.is_none());
-    let notes = [loaded.from_kafka.notes(), loaded.security_warnings()].concat();
+    let notes = [loaded.from_kafka.notes(), loaded.security_warnings(), warnings].concat();
     let notes: Vec<String> = notes.iter().map(|note| redact::message(note)).collect();
     let MergedConfig { mut config, origins } = loaded.merged;
     config.hide_misplaced_secrets();

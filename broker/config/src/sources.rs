@@ -13,9 +13,11 @@ use protocol::{properties, redact};
 
 use crate::identity;
 use crate::settings::Config;
+use crate::settings::listeners::SecurityProtocol;
 use crate::settings::names::normalize_name;
 use crate::settings::secrets::redact_invalid_value;
 use crate::settings::security::Authorizer;
+use crate::settings::zookeeper::ZookeeperListen;
 use crate::sources::environment::is_foreign_variable;
 use crate::sources::from_kafka::bitnami;
 use crate::sources::from_kafka::variables::{self, Scope, Variables};
@@ -82,6 +84,8 @@ pub struct LoadedConfig {
     pub merged: MergedConfig,
     /// The result of translating Kafka settings.
     pub from_kafka: KafkaTranslation,
+    /// A warning if a flag replaces the data directory that the configuration file names.
+    pub data_dir_warning: Option<String>,
     /// Validation errors; always empty after [`read`].
     pub problems: Vec<ConfigError>,
 }
@@ -94,7 +98,23 @@ impl LoadedConfig {
         let warning = variable.map(|origin| {
             format!("{origin} disables the authorizer: every client that can connect to this node may have full access; unset it to enforce ACLs")
         });
-        config.security_warnings().into_iter().chain(warning).collect()
+        config.security_warnings().into_iter().chain(warning).chain(self.zookeeper_warning()).collect()
+    }
+
+    /// The operator of a KRaft broker does not expect a ZooKeeper port, so a firewall may not cover it.
+    fn zookeeper_warning(&self) -> Option<String> {
+        let config = &self.merged.config;
+        let (address, _) = config.zookeeper_address()?;
+        let is_unexpected =
+            self.from_kafka.has_setting("process_roles") && config.zookeeper_listen == ZookeeperListen::Auto;
+        let is_exposed =
+            !address.is_loopback() && config.zookeeper_security_protocol == SecurityProtocol::Plaintext;
+        (is_unexpected && is_exposed).then(|| {
+            format!(
+                "unlike Kafka with KRaft, this broker also accepts unauthenticated ZooKeeper clients on {address}; set \
+                 zookeeper.listen=off to close the port, or zookeeper.listen={address} to keep it"
+            )
+        })
     }
 }
 
@@ -150,6 +170,7 @@ pub fn read_all(
     let mut problems = Vec::new();
     let is_mounted_for_bitnami = file == Some(Path::new(bitnami::MOUNTED_FILE));
     let has_file = file.is_some();
+    let file_origin = file.map(|path| path.display().to_string()).unwrap_or_default();
     let file = file.map(ConfigFile::read).transpose()?;
     // A name that is not UTF-8 cannot be a setting.
     let mut environment: Vec<(String, OsString)> =
@@ -204,6 +225,9 @@ pub fn read_all(
             from_kafka.warn_of_skipped(&client_variables);
         }
     }
+    let file_data_dir = (has_file
+        && merged.origins.get("data_dir").is_some_and(|origin| origin.starts_with(&file_origin)))
+    .then(|| merged.config.data_dir.clone());
     for (name, value) in &environment {
         if let Some(key) = name.strip_prefix("BROKER_").filter(|_| name != DEFAULTS) {
             problems.extend(apply_variable(&mut merged, key, value).err());
@@ -212,6 +236,8 @@ pub fn read_all(
     for (name, value) in overrides {
         problems.extend(merged.apply("command line", name, value).err());
     }
+    let data_dir_warning =
+        file_data_dir.and_then(|ignored| overridden_data_dir(&merged, &file_origin, &ignored));
     problems.extend(merged.finalize_listen().err());
     problems.extend(security::check_ignored_variables(&ignored_variables, &merged).err());
     if toml_file.is_none() && scope == Scope::Tools && !merged.origins.contains_key("node_id") {
@@ -232,7 +258,21 @@ pub fn read_all(
         });
     }
     problems.extend(merged.config.problems().into_iter().map(ConfigError::Conflict));
-    Ok(LoadedConfig { merged, from_kafka, problems })
+    Ok(LoadedConfig { merged, from_kafka, data_dir_warning, problems })
+}
+
+/// The warning for a data directory in `file` that a flag overrides, as that of the systemd unit does. The
+/// flag keeps its precedence, because its directory holds the data of an existing installation.
+fn overridden_data_dir(merged: &MergedConfig, file: &str, ignored: &Path) -> Option<String> {
+    let used = &merged.config.data_dir;
+    let is_flag = merged.origins.get("data_dir")?.starts_with("command line");
+    (is_flag && used != ignored).then(|| {
+        let (used, ignored) = (used.display(), ignored.display());
+        format!(
+            "{file}: the data directory {ignored} is ignored, because --data-dir selects {used}; to use it, stop the broker, \
+             move the data there, and remove the flag (with systemd, from ExecStart=, and add ReadWritePaths={ignored})"
+        )
+    })
 }
 
 /// The variable with a container image's defaults, which every other source overrides:
@@ -429,6 +469,21 @@ mod tests {
         assert_eq!(config.node_id, 9);
         assert_eq!(config.cores, Cores::List(vec![1]));
         assert_eq!(config.listen, HostPort { host: "127.0.0.1".into(), port: 1 });
+    }
+
+    #[test]
+    fn a_flag_that_overrides_the_data_directory_of_the_file_causes_a_warning() {
+        let dir = tempfile::tempdir().expect("a temporary directory");
+        let path = dir.path().join("broker.toml");
+        for (text, warns) in [("data_dir = \"/mnt/a\"", true), ("data_dir = \"/flag/\"", false), ("", false)]
+        {
+            std::fs::write(&path, text).expect("written");
+            let loaded =
+                read(Some(&path), variables(&[]), &[("data_dir".into(), "/flag".into())]).expect("accepted");
+            assert_eq!(loaded.merged.config.data_dir, Path::new("/flag"));
+            assert_eq!(loaded.data_dir_warning.is_some(), warns, "{text}");
+            assert_eq!(read(Some(&path), variables(&[]), &[]).expect("accepted").data_dir_warning, None);
+        }
     }
 
     #[test]

@@ -30,3 +30,5 @@ pub mod signals;
 mod summary;
 mod systemd;
 mod volume;
+
+pub use self::plan::fit_request_limit;

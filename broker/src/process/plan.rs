@@ -41,10 +41,7 @@ impl ResourcePlan {
     pub(crate) fn new(config: &Config) -> Result<ResourcePlan, Error> {
         let cgroup = CgroupLimits::for_current_process();
         let shard_bytes_min = u64::from(config.socket_request_max_bytes) + SHARD_CACHE_BYTES_MIN;
-        let memory_bytes = config.memory.map_or_else(
-            || memory::available_to_process(&cgroup) / DEFAULT_MEMORY_DIVISOR,
-            |memory| memory.0,
-        );
+        let memory_bytes = memory_budget_bytes(config, &cgroup);
         let allowed =
             cores::allowed().map_err(|error| Error::system("cannot read the CPU affinity mask", error))?;
         let shards = match (&config.cores, config.shards.map(|count| count as usize)) {
@@ -84,6 +81,35 @@ impl ResourcePlan {
         limits::check_file_size(config.journal_file_bytes.0).map_err(Error::other)?;
         Ok(ResourcePlan { shards, shard_memory_bytes, descriptors: descriptors(config, count)? })
     }
+}
+
+fn memory_budget_bytes(config: &Config, cgroup: &CgroupLimits) -> u64 {
+    config
+        .memory
+        .map_or_else(|| memory::available_to_process(cgroup) / DEFAULT_MEMORY_DIVISOR, |memory| memory.0)
+}
+
+/// Lowers a raised `socket.request.max.bytes` that does not fit in a shard's memory, and returns a warning.
+/// Kafka reserves no memory for this limit, so its configurations may have any value.
+pub fn fit_request_limit(config: &mut Config) -> Option<String> {
+    let requested_shards = match (&config.cores, config.shards) {
+        (_, Some(count)) => count as usize,
+        (Cores::List(cores), None) => cores.len(),
+        (Cores::All, None) => 1,
+    };
+    let shards = requested_shards.max(config.data_dirs().count()) as u64;
+    let shard_memory_bytes = memory_budget_bytes(config, &CgroupLimits::for_current_process()) / shards;
+    let (configured, default) = (config.socket_request_max_bytes, Config::default().socket_request_max_bytes);
+    if configured <= default || u64::from(configured) + SHARD_CACHE_BYTES_MIN <= shard_memory_bytes {
+        return None;
+    }
+    let half = u32::try_from(shard_memory_bytes / 2).unwrap_or(u32::MAX);
+    let used = half.clamp(default, configured);
+    config.socket_request_max_bytes = used;
+    Some(format!(
+        "socket.request.max.bytes = {configured} does not fit in the {shard_memory_bytes} bytes of a shard; using {used}. \
+         For larger requests, increase memory"
+    ))
 }
 
 fn descriptors(config: &Config, shards: u64) -> Result<DescriptorBudget, Error> {
@@ -172,6 +198,20 @@ mod tests {
         assert_eq!(placement(1).unwrap().cores, [2]);
         for count in [0, CORES_MAX + 1] {
             assert!(placement(count).unwrap_err().to_string().contains("shards must be from 1 to 1024"));
+        }
+    }
+
+    #[test]
+    fn a_request_limit_is_lowered_only_if_it_does_not_fit_in_memory() {
+        for (configured, used) in [(i32::MAX as u32, 512 << 20), (600 << 20, 600 << 20)] {
+            let mut config = Config {
+                memory: Some(broker_config::ByteSize(1 << 30)),
+                socket_request_max_bytes: configured,
+                ..Config::default()
+            };
+            assert_eq!(fit_request_limit(&mut config).is_some(), configured != used);
+            assert_eq!(config.socket_request_max_bytes, used);
+            assert!(ResourcePlan::new(&config).is_ok());
         }
     }
 

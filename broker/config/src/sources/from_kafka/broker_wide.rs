@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use protocol::sasl::bearer;
 
-use super::{KafkaTranslation, rejected};
+use super::{KafkaTranslation, ranges, rejected};
 use crate::settings::listeners::Listener;
 use crate::settings::names::{canonical, find};
 use crate::sources::ConfigError;
@@ -22,13 +22,13 @@ pub(super) fn setting_of(name: &str) -> Option<&'static str> {
 
 impl KafkaTranslation {
     pub(super) fn finalize_broker_wide(
-        &self,
+        &mut self,
         listeners: &[Listener],
         merged: &mut MergedConfig,
     ) -> Vec<ConfigError> {
         let controllers = self.controller_listeners();
         let client_settings = self.settings.values().filter(|raw| !raw.belongs_to_listener(&controllers));
-        let mut problems = Vec::new();
+        let (mut problems, mut warnings) = (Vec::new(), Vec::new());
         for (raw, setting) in client_settings.filter_map(|raw| Some((raw, setting_of(&raw.name)?))) {
             let mut values = BTreeSet::new();
             for Listener { name, .. } in listeners.iter().filter(|listener| listener.protocol.has_sasl()) {
@@ -41,7 +41,11 @@ impl KafkaTranslation {
                 values.extend(affected.map(|mechanism| self.effective_value(name, mechanism, setting)));
             }
             let outcome = self.resolved(raw).and_then(|value| match values == BTreeSet::from([Some(value)]) {
-                true => merged.apply(&raw.origin, setting, value),
+                true => {
+let (value, warning) = ranges::supported_value(setting, raw);
+warnings.extend(warning);
+merged.apply(&raw.origin, setting, &value)
+}
                 false => {
                     let name = setting.replace('_', ".");
                     Err(rejected(raw, &format!("it must be the same for all SASL listeners and mechanisms; replace it with {name}={value}")))
@@ -49,6 +53,7 @@ impl KafkaTranslation {
             });
             problems.extend(outcome.err());
         }
+        self.warnings.extend(warnings);
         problems
     }
 

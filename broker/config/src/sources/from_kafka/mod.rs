@@ -11,6 +11,7 @@
 //! - `logins`: users and keytabs from JAAS configuration; `broker_wide`: SASL settings that all listeners
 //!   share in this broker;
 //! - `authorizer`: the meaning of a missing `authorizer.class.name`; `escapes`: backslashes in variables;
+//! - `ranges`: replacements for values that only Kafka accepts;
 //! - `stray_pem`: lines of a PEM key that are parsed as settings;
 //! - `zookeeper`: the interpretation of `zookeeper.connect`;
 //! - `security`: security settings, which are applied or rejected;
@@ -25,6 +26,7 @@ mod logins;
 pub mod names;
 mod placeholders;
 mod quorum;
+mod ranges;
 pub(super) mod security;
 pub(super) mod stray_pem;
 pub(crate) mod variables;
@@ -454,12 +456,17 @@ impl KafkaTranslation {
                     |version: &&str| !matches!(*version, "TLSv1" | "TLSv1.1" | "SSLv3" | "SSLv2Hello");
                 Ok(raw.value.split(',').map(str::trim).filter(is_supported).collect::<Vec<_>>().join(","))
             }
-            _ => Ok(raw.value.clone()),
+            name => {
+                let (value, warning) = ranges::supported_value(name, raw);
+                self.warnings.extend(warning);
+                Ok(value)
+            }
         }
     }
 
     /// Runs the translations and checks that depend on the fully merged configuration.
     pub(super) fn finalize(&mut self, merged: &mut MergedConfig, problems: &mut Vec<ConfigError>) {
+        self.finalize_ranges(&mut merged.config);
         // An error here is reported with the other conflicts.
         let Ok(listeners) = merged.config.client_listeners() else { return };
         let has_tls = listeners.iter().any(|listener| listener.protocol.has_tls());

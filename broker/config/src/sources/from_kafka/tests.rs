@@ -2,6 +2,7 @@
 mod clusters;
 mod credentials;
 mod images;
+mod ranges;
 
 use std::ffi::OsString;
 
@@ -501,4 +502,22 @@ fn placeholders_that_earlier_releases_accepted_stop_only_a_first_start() {
         );
     }
     assert!(from_file("advertised.host.name=__HOST__\nadvertised.listeners=PLAINTEXT://a:1").is_ok());
+}
+
+#[test]
+fn a_kraft_file_that_exposes_the_zookeeper_port_causes_a_warning() {
+    for (host, extra, warns) in [
+        ("", "", true),
+        ("[::]", "", true),
+        ("127.0.0.1", "", false),
+        ("", "zookeeper.listen=off", false),
+        ("", "zookeeper.listen=0.0.0.0:2181", false),
+    ] {
+        let file = format!(
+            "process.roles=broker,controller\nnode.id=1\nlisteners=PLAINTEXT://{host}:9092,CONTROLLER://:9093\n\
+             controller.listener.names=CONTROLLER\ncontroller.quorum.voters=1@localhost:9093\n{extra}"
+        );
+        let warnings = from_file(&file).unwrap().security_warnings().concat();
+        assert_eq!(warnings.contains("zookeeper.listen=off"), warns, "{host} {extra}");
+    }
 }
