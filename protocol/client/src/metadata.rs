@@ -32,7 +32,23 @@ pub fn is_recreated(id: Uuid, current: &Topic) -> bool {
 }
 
 impl<T: Transport> Client<T> {
-    /// Fetches the addresses of the live brokers, by id.
+    /// Like [`Client::brokers`], but without fenced brokers, which Metadata may still list. If all are fenced,
+    /// it keeps them, so that a query of every broker does not succeed without a response.
+    pub async fn live_brokers(&self) -> Result<BTreeMap<i32, String>, ClientError> {
+        let listed = self.brokers().await?;
+        if listed.len() <= 1 {
+            return Ok(listed);
+        }
+        let mut live = listed.clone();
+        // If the cluster cannot be described, all listed brokers count as live.
+        let described = self.describe_cluster().await.map(|cluster| cluster.brokers).unwrap_or_default();
+        for broker in described.iter().filter(|broker| broker.is_fenced) {
+            live.remove(&broker.id);
+        }
+        Ok(if live.is_empty() { listed } else { live })
+    }
+
+    /// Fetches the addresses of the brokers that Metadata lists, by id.
     pub async fn brokers(&self) -> Result<BTreeMap<i32, String>, ClientError> {
         let request = MetadataRequest { topics: Some(Vec::new()), ..Default::default() };
         let brokers = broker_addresses(&self.any().await?.call(&request).await?);
@@ -147,7 +163,7 @@ impl<T: Transport> Client<T> {
     }
 
     async fn no_leader(&self, topic: &Topic, partition: i32, also_offline: &[String]) -> ClientError {
-        let live_brokers = self.brokers().await.unwrap_or_default();
+        let live_brokers = self.live_brokers().await.unwrap_or_default();
         let mut reason = explain_offline(topic, partition, &live_brokers);
         if !also_offline.is_empty() {
             reason.push_str(&format!("; also offline: {}", also_offline.join(", ")));

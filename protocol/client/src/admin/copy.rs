@@ -43,7 +43,7 @@ impl<T: Transport> Client<T> {
     /// The id and address of a broker that does not support CopyRecords, if there is one. Unreachable brokers
     /// are skipped.
     pub async fn broker_without_copy_support(&self) -> Result<Option<(i32, String)>, ClientError> {
-        for (id, address) in self.brokers().await? {
+        for (id, address) in self.live_brokers().await? {
             match self.broker(id).await {
                 Ok(connection) if connection.version::<CopyRecordsRequest<'_>>().is_none() => {
                     return Ok(Some((id, address)));

@@ -78,7 +78,7 @@ impl<T: Transport> Client<T> {
         let ThrottledReplicas { brokers, topics } =
             ThrottledReplicas::new(targets, |partition| existing.get(partition).cloned().unwrap_or_default());
         let rates = RATE_CONFIGS.map(|name| set(name, bytes_per_second.to_string()));
-        for broker in self.live_brokers().await?.intersection(&brokers) {
+        for broker in self.unfenced_broker_ids().await?.intersection(&brokers) {
             self.alter_configs(&broker_resource(*broker), &rates, false).await?;
         }
         for (topic, replicas) in &topics {
@@ -94,7 +94,7 @@ impl<T: Transport> Client<T> {
         for topic in self.topics_named(&names).await?.keys() {
             self.alter_configs(&topic_resource(topic), &REPLICA_CONFIGS.map(unset), false).await?;
         }
-        for broker in self.live_brokers().await?.intersection(&throttle.brokers) {
+        for broker in self.unfenced_broker_ids().await?.intersection(&throttle.brokers) {
             self.alter_configs(&broker_resource(*broker), &RATE_CONFIGS.map(unset), false).await?;
         }
         Ok(())
@@ -114,7 +114,7 @@ impl<T: Transport> Client<T> {
     /// The rates of the live brokers that have any.
     pub async fn throttled_rates(&self) -> Result<BTreeMap<i32, ThrottledRates>, ClientError> {
         let mut rates = BTreeMap::new();
-        for broker in self.live_brokers().await? {
+        for broker in self.unfenced_broker_ids().await? {
             let configs = self.describe_configs(&broker_resource(broker), false).await?;
             let [leader, follower] = RATE_CONFIGS.map(|name| override_value(&configs, name));
             if leader.is_some() || follower.is_some() {
@@ -137,7 +137,7 @@ impl<T: Transport> Client<T> {
         Ok(Throttle { brokers, topics })
     }
 
-    async fn live_brokers(&self) -> Result<BTreeSet<i32>, ClientError> {
+    async fn unfenced_broker_ids(&self) -> Result<BTreeSet<i32>, ClientError> {
         let brokers = self.describe_cluster().await?.brokers;
         Ok(brokers.into_iter().filter(|broker| !broker.is_fenced).map(|broker| broker.id).collect())
     }

@@ -121,7 +121,7 @@ impl<T: Transport> Client<T> {
         states: &[String],
         kinds: &[String],
     ) -> Result<Vec<GroupListing>, ClientError> {
-        let brokers: Vec<i32> = self.brokers().await?.into_keys().collect();
+        let brokers: Vec<i32> = self.live_brokers().await?.into_keys().collect();
         self.list_groups_on(&brokers, states, kinds).await.complete()
     }
 

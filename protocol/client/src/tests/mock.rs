@@ -1,5 +1,5 @@
-//! An in-memory cluster with virtual time. It serves ApiVersions, Metadata and FindCoordinator from its
-//! state; tests script the rest.
+//! An in-memory cluster with virtual time. It serves ApiVersions, Metadata, DescribeCluster and
+//! FindCoordinator from its state; tests script the rest.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -162,6 +162,7 @@ impl Cluster {
             (None, ApiKey::ApiVersions) => call.reply(&self.api_versions()),
             (None, ApiKey::Metadata) => call.reply(&self.metadata(&call.request())),
             (None, ApiKey::FindCoordinator) => call.reply(&self.find_coordinator(call.version)),
+            (None, ApiKey::DescribeCluster) => call.reply(&self.describe_cluster()),
             (None, key) => panic!("unexpected request {key:?}"),
         }
     }
@@ -197,6 +198,17 @@ impl Cluster {
             }
         });
         MetadataResponse { brokers: brokers.collect(), topics: topics.collect(), ..Default::default() }
+    }
+
+    fn describe_cluster(&self) -> DescribeClusterResponse<'static> {
+        let brokers = (1..=3).map(|broker_id| describe_cluster::DescribeClusterBroker {
+            broker_id,
+            host: format!("b{broker_id}").into(),
+            port: PORT,
+            is_fenced: self.down.borrow().contains(&broker_id),
+            ..Default::default()
+        });
+        DescribeClusterResponse { brokers: brokers.collect(), ..Default::default() }
     }
 
     fn find_coordinator(&self, version: i16) -> FindCoordinatorResponse<'static> {

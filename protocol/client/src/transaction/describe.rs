@@ -54,7 +54,7 @@ impl<T: Transport> Client<T> {
         states: &[String],
         producer_ids: &[i64],
     ) -> Result<Vec<TransactionListing>, ClientError> {
-        let brokers: Vec<i32> = self.brokers().await?.into_keys().collect();
+        let brokers: Vec<i32> = self.live_brokers().await?.into_keys().collect();
         self.list_transactions_on(&brokers, states, producer_ids).await.complete()
     }
 

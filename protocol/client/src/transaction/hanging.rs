@@ -150,7 +150,7 @@ impl<T: Transport> Client<T> {
             }
         }
         // The principal may not be allowed to describe that topic.
-        brokers.extend(self.brokers().await?.into_keys());
+        brokers.extend(self.live_brokers().await?.into_keys());
         Ok(brokers.into_iter().collect())
     }
 }

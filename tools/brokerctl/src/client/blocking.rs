@@ -170,6 +170,7 @@ type ClientResult<T> = Result<T, ClientError>;
 
 blocking! {
     fn brokers() -> ClientResult<BTreeMap<i32, String>>;
+    fn live_brokers() -> ClientResult<BTreeMap<i32, String>>;
     fn topics() -> ClientResult<Vec<Topic>>;
     fn topic(name: &str, auto_create: bool) -> ClientResult<Topic>;
     fn auto_created_topic(name: &str, auto_create: bool) -> ClientResult<Topic>;

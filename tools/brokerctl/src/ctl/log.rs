@@ -73,7 +73,7 @@ fn replicas(
 ) -> Result<Vec<(TopicPartition, i32)>, ClientError> {
     let (topics, selected): (Vec<Topic>, _) = match selectors {
         [] => {
-            let (topics, brokers) = (client.topics()?, client.brokers()?);
+            let (topics, brokers) = (client.topics()?, client.live_brokers()?);
             let dirs = log_dirs(client, brokers.into_keys())?;
             check_all_visible(client, &topics, &dirs)?;
             (topics, None)
@@ -100,7 +100,9 @@ fn damaged_replicas(
 ) -> Result<Vec<DamagedReplica>, ClientError> {
     let selected: BTreeSet<_> = replicas.iter().map(|(partition, broker)| (partition, *broker)).collect();
     let mut damaged = Vec::new();
-    for broker in client.brokers()?.into_keys().filter(|id| replicas.iter().any(|(_, broker)| broker == id)) {
+    for broker in
+        client.live_brokers()?.into_keys().filter(|id| replicas.iter().any(|(_, broker)| broker == id))
+    {
         match client.damaged_replicas(broker) {
             Err(ClientError::Unsupported { .. }) => {}
             result => damaged.extend(result?),
@@ -136,7 +138,7 @@ fn is_salvaging(replica: &DamagedReplica) -> bool {
 
 pub(crate) fn verify(args: &VerifyArgs, global: &GlobalArgs, out: &mut dyn Write) -> Result<(), CtlError> {
     let mut client = global.client()?;
-    let (replicas, live_brokers) = (replicas(&mut client, &args.topics)?, client.brokers()?);
+    let (replicas, live_brokers) = (replicas(&mut client, &args.topics)?, client.live_brokers()?);
     let (mut repaired, mut failed) = (Vec::new(), Vec::new());
     for (partition, broker) in &replicas {
         if !live_brokers.contains_key(broker) {

@@ -127,7 +127,7 @@ fn find_missing(origin: &PointOrigin, global: &GlobalArgs) -> Result<Vec<Missing
         Err(ClientError::Unsupported { .. }) => return Ok(Vec::new()),
         verified => verified?.missing,
     };
-    for broker in client.brokers()?.into_keys() {
+    for broker in client.live_brokers()?.into_keys() {
         for replica in client.damaged_replicas(broker)? {
             for range in replica.ranges.iter().filter(|range| range.kind == DamageKind::Missing) {
                 let offsets = range.start..range.end.unwrap_or(range.start);
