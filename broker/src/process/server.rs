@@ -457,8 +457,8 @@ impl Broker {
     fn stop(&mut self) -> Result<(), Error> {
         broker_log::info!(signal = self.stop_signal, "stopping");
         self.systemd.stopping();
-        self.admin.set_ready(false);
         self.enter(Phase::ControlledShutdown)?;
+        self.admin.set_ready(false);
         self.enter(Phase::Draining)?;
         self.enter(Phase::Closing)?;
         if let Err(error) = data_dirs::advance_generations(&self.info.data_dirs) {

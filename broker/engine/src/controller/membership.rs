@@ -361,7 +361,8 @@ pub async fn controlled_shutdown<H: ControllerHost>(
         }
         if membership.is_shutdown_approved.get() {
             // Clients learn the new leaders and coordinators from this broker's error responses.
-            let until = deadline.min(shard.now_ms() + millis(REDIRECT_PERIOD));
+            // Half of the remaining time is reserved for the quorum.
+            let until = shard.now_ms() + millis(REDIRECT_PERIOD).min((deadline - shard.now_ms()) / 2);
             let has_successor = || shard.image().brokers().any(|broker| !broker.fenced);
             while has_clients() && has_successor() && shard.now_ms() < until {
                 shard.sleep(RETRY_BACKOFF / 10).await;
