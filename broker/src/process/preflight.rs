@@ -178,13 +178,14 @@ impl Preflight {
 fn loopback_warning(config: &Config) -> Option<String> {
     let voters = config.controller_quorum_voters.0.iter().map(|voter| &voter.address);
     let mut nodes = voters.chain(&config.controller_quorum_bootstrap_servers.0);
-    let remote = nodes.find(|address| !address.is_loopback())?;
+    let remote = nodes.find(|address| !address.is_loopback() && Some(*address) != config.voter_address())?;
     let listeners = config.client_listeners().ok().filter(|_| config.process_roles.broker())?;
-    let is_local =
-        |listener: &Listener| listener.advertise.as_ref().unwrap_or(&listener.listen).is_loopback();
+    let is_local = |listener: &Listener| {
+        listener.listen.is_loopback() && listener.advertise.as_ref().is_none_or(HostPort::is_loopback)
+    };
     listeners.iter().all(is_local).then(|| {
         format!(
-            "this broker advertises only loopback addresses, but its cluster includes {remote}; set listen to an address that clients on other hosts can reach"
+            "this broker accepts clients only on loopback, but its cluster includes {remote}; set listen to an address that clients on other hosts can reach"
         )
     })
 }

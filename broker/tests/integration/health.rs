@@ -75,7 +75,7 @@ fn a_new_cluster_and_its_rolling_restart_log_no_warnings() {
 
 #[test]
 fn brokers_that_advertise_the_same_address_are_reported() {
-    let mut cluster = RunningCluster::start_controllers(1, &SETTINGS);
+    let cluster = RunningCluster::start_controllers(1, &SETTINGS);
     let broker = cluster.join(2, &[]);
     let _other = cluster.join(3, &[&format!("advertise={}", broker.kafka)]);
     wait_until(|| kinds_in_metrics(&cluster) == ["advertised_address"]);

@@ -38,6 +38,11 @@ pub fn problems<'a>(brokers: impl Iterator<Item = &'a BrokerRegistration>) -> Ve
             listeners.entry(&endpoint.listener).or_default().push(address);
         }
     }
+    // Beside a public listener, one that is on loopback everywhere serves local tools.
+    let is_local = |addresses: &Vec<Advertised<'_>>| addresses.iter().all(Advertised::is_loopback);
+    if !listeners.values().all(is_local) {
+        listeners.retain(|_, addresses| !is_local(addresses));
+    }
     listeners.values().flat_map(|addresses| listener_problems(addresses)).collect()
 }
 
@@ -63,7 +68,10 @@ pub fn listener_problems(addresses: &[Advertised<'_>]) -> Vec<Problem> {
 
 #[cfg(test)]
 mod tests {
+    use coord_base::types::BrokerId;
+
     use super::*;
+    use crate::Endpoint;
 
     fn texts(addresses: &[(&str, i32)]) -> Vec<String> {
         let addresses: Vec<_> =
@@ -78,6 +86,30 @@ mod tests {
             texts(&[("Kafka", 9092), ("kafka", 9093), ("kafka", 9092)]),
             ["brokers 1, 3 advertise the same address kafka:9092; …"]
         );
+    }
+
+    #[test]
+    fn a_shared_loopback_listener_is_a_problem_only_without_a_public_one() {
+        let count = |listeners: [(&str, &str); 2]| {
+            let brokers = [1, 2].map(|id| BrokerRegistration {
+                id: BrokerId(id),
+                incarnation_id: uuid::Uuid::nil(),
+                broker_epoch: 0,
+                fenced: false,
+                rack: None,
+                endpoints: Vec::from(listeners.map(|(name, host)| Endpoint {
+                    listener: name.to_owned(),
+                    host: host.replace('N', &id.to_string()),
+                    port: 9092,
+                    security_protocol: 0,
+                })),
+                shards: 1,
+                log_dirs: Default::default(),
+            });
+            problems(brokers.iter()).len()
+        };
+        assert_eq!(count([("LOCAL", "127.0.0.1"), ("PUBLIC", "10.0.0.N")]), 0);
+        assert_eq!(count([("LOCAL", "127.0.0.1"), (CLUSTER_LISTENER, "10.0.0.N")]), 1);
     }
 
     #[test]
