@@ -42,10 +42,10 @@ impl KafkaTranslation {
             }
             let outcome = self.resolved(raw).and_then(|value| match values == BTreeSet::from([Some(value)]) {
                 true => {
-let (value, warning) = ranges::supported_value(setting, raw);
-warnings.extend(warning);
-merged.apply(&raw.origin, setting, &value)
-}
+                    let (value, warning) = ranges::supported_value(setting, raw);
+                    warnings.extend(warning);
+                    merged.apply(&raw.origin, setting, &value)
+                }
                 false => {
                     let name = setting.replace('_', ".");
                     Err(rejected(raw, &format!("it must be the same for all SASL listeners and mechanisms; replace it with {name}={value}")))
