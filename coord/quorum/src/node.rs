@@ -182,6 +182,7 @@ impl QuorumNode {
                 self.pre_votes.begin_round();
             }
             self.release_pre_votes();
+            self.step_down_if_removed();
             self.campaign_if_sole_voter();
         }
         self.set_election_timeout();
@@ -191,6 +192,15 @@ impl QuorumNode {
     /// read the entries between its applied and commit indexes, which do not exist.
     fn is_restoring(&self) -> bool {
         self.applied.index > self.raft.raft.raft_log.applied
+    }
+
+    /// A node can win an election with an uncommitted entry that removes it from the voters. `raft` would
+    /// keep it as the leader, which could then never be replaced.
+    fn step_down_if_removed(&mut self) {
+        if self.is_leader() && !self.members.voters.contains(&self.config.node_id) {
+            let term = self.term();
+            self.raft.raft.become_follower(term, INVALID_ID);
+        }
     }
 
     /// The only voter need not wait for an election timeout.

@@ -221,6 +221,29 @@ fn a_demoted_voter_keeps_replicating_and_no_longer_counts_towards_the_majority()
 }
 
 #[test]
+fn a_leader_that_commits_its_own_removal_steps_down() {
+    for change in [MemberChange::Demote, MemberChange::Remove] {
+        let mut cluster = Cluster::new(3, 9);
+        let former = cluster.elect();
+        cluster.settle(4);
+        let others: Vec<BrokerId> = [A, B, C].into_iter().filter(|id| *id != former).collect();
+        // Only the affected node receives the entry, so it alone can win the next election.
+        cluster.isolated = Some(others[1]);
+        cluster.change(former, change(others[0])).unwrap();
+        cluster.sync(former);
+        cluster.crash(former, 0);
+        cluster.settle(1);
+        cluster.isolated = None;
+        assert_eq!(cluster.elect(), others[0]);
+        cluster.restart(former);
+        cluster.settle(40);
+        let leader = cluster.elect();
+        assert_ne!(leader, others[0]);
+        assert!(!cluster.node(leader).members().voters.contains(&others[0]));
+    }
+}
+
+#[test]
 fn a_controller_does_not_campaign_before_a_received_snapshot_is_durable() {
     let mut cluster = Cluster::new(3, 3);
     let leader = cluster.elect();
