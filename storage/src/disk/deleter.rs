@@ -3,7 +3,7 @@
 //! Where freed blocks are discarded synchronously (the `discard` mount option, or ext4 without a journal),
 //! removing a 1 GiB file occupies the device for about 250 ms and stalls journal writes for that long. A
 //! dedicated thread therefore truncates files in steps, with pauses for other I/O. It starts after a delay,
-//! so that in-flight reads can complete.
+//! so that in-flight reads can complete. On a nearly full disk, it only unlinks the files, without delay.
 //!
 //! A file is unlinked first, and truncated only if it has no other link, because a backup made of hard links
 //! (`cp -al`, `rsync --link-dest`) shares the inode. If the process exits in between, the kernel frees the
@@ -14,7 +14,7 @@ use std::{
     fs, io,
     os::unix::fs::MetadataExt,
     path::{Path, PathBuf},
-    sync::mpsc,
+    sync::{Arc, Mutex, mpsc},
     thread,
     time::{Duration, Instant},
 };
@@ -25,20 +25,30 @@ const LOGGER: &str = "storage::disk::giving_back";
 const STEP_BYTES: u64 = 4 << 20;
 const STEP_INTERVAL: Duration = Duration::from_millis(4);
 /// The delay before removal: a generous upper bound on the duration of a read.
-const DELAY: Duration = Duration::from_secs(10);
+pub(super) const DELAY: Duration = Duration::from_secs(10);
 
 /// A handle to the removal thread, which exits after the handle is dropped. The next startup finds any
 /// leftover files.
 #[derive(Debug)]
-pub(super) struct BackgroundDeleter(mpsc::Sender<(Instant, PathBuf)>);
+pub(super) struct BackgroundDeleter {
+    queue: mpsc::Sender<(Instant, PathBuf)>,
+    /// Whatever was queued until this time is removed at once.
+    expedited_at: Arc<Mutex<Option<Instant>>>,
+    thread: thread::Thread,
+}
 
 impl BackgroundDeleter {
-    pub(crate) fn start() -> io::Result<Self> {
-        let (sender, queue) = mpsc::channel::<(Instant, PathBuf)>();
-        thread::Builder::new().name("file-deleter".to_owned()).spawn(move || {
-            for (queued_at, path) in queue {
-                thread::sleep((queued_at + DELAY).saturating_duration_since(Instant::now()));
-                match remove(&path) {
+    pub(crate) fn start(delay: Duration) -> io::Result<Self> {
+        let (queue, queued) = mpsc::channel::<(Instant, PathBuf)>();
+        let expedited_at = Arc::new(Mutex::new(None));
+        let shared = Arc::clone(&expedited_at);
+        let thread = thread::Builder::new().name("file-deleter".to_owned()).spawn(move || {
+            for (queued_at, path) in queued {
+                let is_expedited = || *shared.lock().expect("no holder panics") >= Some(queued_at);
+                while !is_expedited() && queued_at.elapsed() < delay {
+                    thread::park_timeout(delay.saturating_sub(queued_at.elapsed()));
+                }
+                match if is_expedited() { remove_immediately(&path) } else { remove(&path) } {
                     Err(error) if error.kind() != io::ErrorKind::NotFound => {
                         tracing::warn!(target: LOGGER, path = %path.display(), %error, "cannot remove deleted file; will retry at the next start");
                     }
@@ -46,12 +56,18 @@ impl BackgroundDeleter {
                 }
             }
         })?;
-        Ok(Self(sender))
+        Ok(Self { queue, expedited_at, thread: thread.thread().clone() })
     }
 
     pub(crate) fn enqueue(&self, path: &Path) {
         // Cannot fail, because the thread outlives the sender.
-        let _ = self.0.send((Instant::now(), path.to_owned()));
+        let _ = self.queue.send((Instant::now(), path.to_owned()));
+    }
+
+    /// Removes the queued files without a delay or pauses.
+    pub(crate) fn expedite(&self) {
+        *self.expedited_at.lock().expect("no holder panics") = Some(Instant::now());
+        self.thread.unpark();
     }
 }
 
@@ -107,6 +123,23 @@ mod tests {
         remove(&directory).unwrap();
         assert_eq!(fs::read_dir(root.path()).unwrap().count(), 0);
         assert_eq!(remove(&file).unwrap_err().kind(), io::ErrorKind::NotFound);
+    }
+
+    #[test]
+    fn an_expedited_file_is_removed_before_its_delay_and_stays_readable() {
+        let root = tempfile::tempdir().unwrap();
+        let path = root.path().join("a.log.deleted");
+        let reader = fs::File::create(&path).unwrap();
+        reader.set_len(2 * STEP_BYTES).unwrap();
+        let deleter = BackgroundDeleter::start(Duration::MAX).unwrap();
+        deleter.enqueue(&path);
+        deleter.expedite();
+        let deadline = Instant::now() + Duration::from_secs(60);
+        while path.exists() {
+            assert!(Instant::now() < deadline, "the file was not removed");
+            thread::yield_now();
+        }
+        assert_eq!(reader.metadata().unwrap().len(), 2 * STEP_BYTES);
     }
 
     #[test]

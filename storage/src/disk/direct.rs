@@ -369,7 +369,7 @@ impl Disk for DirectDisk {
 
     async fn remove_in_background(&self, path: &Path) -> DiskResult<()> {
         if self.deleter.get().is_none() {
-            match BackgroundDeleter::start() {
+            match BackgroundDeleter::start(deleter::DELAY) {
                 Ok(started) => drop(self.deleter.set(started)),
                 // If no thread can be spawned, remove it immediately: a brief stall is better than a full
                 // disk.
@@ -380,6 +380,12 @@ impl Disk for DirectDisk {
         }
         self.deleter.get().expect("started above").enqueue(path);
         Ok(())
+    }
+
+    fn expedite_removals(&self) {
+        if let Some(deleter) = self.deleter.get() {
+            deleter.expedite();
+        }
     }
 
     async fn remove_dir(&self, dir: &Path) -> DiskResult<()> {

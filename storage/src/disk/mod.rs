@@ -154,6 +154,8 @@ pub trait Disk: Clone + 'static {
     /// of space in one step can stall all other writes. The path must already be renamed to mark it as
     /// deleted, because a crash may leave it behind.
     async fn remove_in_background(&self, path: &Path) -> DiskResult<()>;
+    /// Frees the space of all pending background removals as fast as possible.
+    fn expedite_removals(&self) {}
     /// Removes an empty directory.
     async fn remove_dir(&self, dir: &Path) -> DiskResult<()>;
     /// Makes the entries of a directory durable.

@@ -136,6 +136,9 @@ impl<D: Disk> Shared<D> {
         self.flags.low_space.set(is_low.then_some(available));
         self.flags.is_reserve_exhausted.set(is_reserve_exhausted);
         self.free_bytes.set(free);
+        if !self.has_space_headroom() {
+            self.disk.expedite_removals();
+        }
         if is_low {
             self.capacity_available.notify_all();
         }
