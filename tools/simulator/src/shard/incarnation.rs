@@ -168,7 +168,9 @@ impl Incarnation {
 /// Opens the logs that the image assigns to the shard, and starts its coordinators and replicas.
 pub(super) async fn open(shard: &Rc<Shard>, config: StoreConfig) -> Result<(), StorageError> {
     let (disk, specs) = (shard.disks.logs.clone(), assignment::assigned_logs(shard, &shard.image()));
+    let timers = Rc::clone(&shard.timers);
     let config = StoreConfig {
+        sleep: Some(Rc::new(move |pause| timers.sleep(pause.as_micros() as u64))),
         opened_ms: shard.now.get().wall,
         topic_status: assignment::topic_statuses(shard),
         was_opened: shard.read_identity().ok().flatten().is_some_and(|identity| identity.has_opened_logs()),
