@@ -82,7 +82,7 @@ const OLDEST_VERSION: u16 = 1;
 /// The file header takes a whole block.
 pub(crate) const FILE_HEADER_BYTES: usize = BLOCK;
 pub(super) const COMMIT_HEADER_BYTES: usize = size_of::<RawCommitHeader>();
-pub(super) const ENTRY_HEADER_BYTES: usize = size_of::<RawEntryHeader>();
+pub(crate) const ENTRY_HEADER_BYTES: usize = size_of::<RawEntryHeader>();
 
 const FILE_MAGIC: [u8; 8] = *b"JRNLFILE";
 const COMMIT_MAGIC: [u8; 8] = *b"JRNLCMIT";
@@ -190,6 +190,12 @@ pub(crate) fn file_fingerprint(block: &[u8]) -> Option<NonZeroU32> {
     let fields =
         [identity.journal_id.as_bytes(), &identity.shard.to_le_bytes()[..], &file_seq.0.to_le_bytes()];
     NonZeroU32::new(crc32c::crc32c(&fields.concat()))
+}
+
+/// The journal that a file belongs to, given its first block. `None` if the header is damaged.
+pub(crate) fn journal_id_of(block: &[u8]) -> Option<Uuid> {
+    let Parsed::Valid(header) = FileHeader::parse(block) else { return None };
+    Some(header.identity.journal_id)
 }
 
 impl FileHeader {
@@ -314,6 +320,12 @@ pub(super) fn encode_entry_header(
     };
     raw.checksum = entry_checksum(seq, &raw).into();
     target.copy_from_slice(raw.as_bytes());
+}
+
+/// Whether `header` is the header of an entry with this payload. Unlike a batch's own checksum, the entry's
+/// covers the base offset and the leader epoch.
+pub(crate) fn is_header_of(header: &[u8], payload: &[u8]) -> bool {
+    RawEntryHeader::ref_from_bytes(header).is_ok_and(|raw| raw.payload_checksum == crc32c::crc32c(payload))
 }
 
 fn entry_checksum(seq: CommitSeq, raw: &RawEntryHeader) -> u32 {

@@ -44,7 +44,9 @@ pub use entry::{
     AddedEntry, Commit, CommitSeq, EntryHeader, EntryKind, FileSeq, FullFile, JournalEvent, Location,
     Pressure,
 };
-pub(crate) use format::{FILE_HEADER_BYTES, file_fingerprint};
+pub(crate) use format::{
+    ENTRY_HEADER_BYTES, FILE_HEADER_BYTES, file_fingerprint, is_header_of, journal_id_of,
+};
 pub use handle::Journal;
 pub(crate) use maintenance::FILE_SUFFIX;
 pub(crate) use pipeline::COMMITS_IN_FLIGHT_MAX;

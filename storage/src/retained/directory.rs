@@ -9,17 +9,18 @@ use std::rc::Rc;
 use bytes::Bytes;
 use futures::lock::Mutex;
 use futures::{StreamExt, TryStreamExt, stream};
+use uuid::Uuid;
 
 use super::blocks::BlockCache;
 use super::format::{
     self, Extent, ExtentList, FileKind, Index, NewSpan, TOMBSTONE_FILES, Tombstone, UNVERIFIED_FILE,
 };
-use super::markers::Marker;
+use super::markers::{Marker, is_foreign, parse_markers};
 use super::table::{FileNumber, SegmentPosition, Span, SpanTable};
 use crate::clock::MonotonicMs;
 use crate::disk::{DELETED_FILE_SUFFIX, Disk, DiskFile, DiskResult, OpenMode};
 use crate::error::StorageError;
-use crate::journal::{FILE_HEADER_BYTES, FullFile};
+use crate::journal::{FILE_HEADER_BYTES, FullFile, journal_id_of};
 use crate::partition::directory::{ignore_not_found, write_file};
 use crate::record_log::{self, RecordLog};
 use crate::store::disk_gates::DiskGates;
@@ -62,6 +63,10 @@ pub(crate) struct RetainedFiles<D: Disk> {
     damaged: RefCell<Vec<FileNumber>>,
     /// Files that are missing together with their indexes, and were not marked as lost when loading.
     vanished: RefCell<Vec<FileNumber>>,
+    /// The markers that loading has found, until [`clean_up`](Self::clean_up).
+    found_markers: RefCell<BTreeSet<Marker>>,
+    /// The journals of the files that were loaded or added.
+    origins: RefCell<BTreeSet<Uuid>>,
     /// Whether [`UNVERIFIED_FILE`] exists.
     is_unverified: Cell<bool>,
     /// The spans that could not be copied because of damaged data, before their logs were open.
@@ -77,10 +82,12 @@ pub(crate) struct RetainedFiles<D: Disk> {
 }
 
 impl<D: Disk> RetainedFiles<D> {
-    /// Loads the spans of the shard in `shard_dir` without modifying anything on disk.
+    /// Loads the spans of the shard in `shard_dir` without modifying anything on disk. `journal_id` is that
+    /// of the shard's journal, if known.
     pub(crate) async fn load(
         disk: D,
         shard_dir: &Path,
+        journal_id: Option<Uuid>,
         gates: Rc<DiskGates>,
         cache_bytes: usize,
         now_ms: MonotonicMs,
@@ -98,6 +105,8 @@ impl<D: Disk> RetainedFiles<D> {
             log: Mutex::default(),
             damaged: RefCell::default(),
             vanished: RefCell::default(),
+            found_markers: RefCell::default(),
+            origins: RefCell::default(),
             is_unverified: Cell::default(),
             failed_copies: RefCell::default(),
             open_files: RefCell::default(),
@@ -105,11 +114,11 @@ impl<D: Disk> RetainedFiles<D> {
             last_extents: RefCell::default(),
             changed: Notify::default(),
         };
-        retained.load_table().await?;
+        retained.load_table(journal_id).await?;
         Ok(Rc::new(retained))
     }
 
-    async fn load_table(&self) -> Result<(), StorageError> {
+    async fn load_table(&self, journal_id: Option<Uuid>) -> Result<(), StorageError> {
         let names = self.names(FileKind::Data).await?;
         let files: Vec<_> = names.iter().filter_map(|name| FileKind::Data.parse(name)).collect();
         let found = if names.is_empty() { None } else { self.read_tombstones().await? };
@@ -117,27 +126,29 @@ impl<D: Disk> RetainedFiles<D> {
         let numbers = tombstones.iter().map(|tombstone| *tombstone.files.end()).chain(files.last().copied());
         let index_names = self.names(FileKind::Index).await?;
         self.is_unverified.set(index_names.iter().any(|name| name == UNVERIFIED_FILE));
-        let lost = Marker::Lost.list(&self.disk, &self.shard_dir).await?;
-        let mut live = Marker::Live.list(&self.disk, &self.shard_dir).await?;
+        let markers = parse_markers(self.list(&self.shard_dir).await?.iter().map(String::as_str));
+        let mut marked: Vec<_> = markers.iter().filter_map(|marker| marker.file()).collect();
         // An index without its data file may be marked as lost later in this start, so its number is taken.
         let indexed: Vec<_> = index_names.iter().filter_map(|name| FileKind::Index.parse(name)).collect();
-        self.last_file
-            .set(numbers.chain([&indexed, &lost, &live].into_iter().flatten().copied()).max().unwrap_or(0));
-        live.retain(|file| [&files, &indexed, &lost].iter().all(|known| known.binary_search(file).is_err()));
-        if !live.is_empty() {
+        self.last_file.set(numbers.chain(indexed.iter().chain(&marked).copied()).max().unwrap_or(0));
+        marked.retain(|file| {
+            !markers.contains(&Marker::Lost(*file))
+                && [&files, &indexed].iter().all(|known| known.binary_search(file).is_err())
+        });
+        if !marked.is_empty() {
             tracing::error!(
                 target: LOGGER,
                 path = %self.directory.display(),
-                files = ?live,
+                files = ?marked,
                 "retained journal files and their indexes are lost; see docs/retained-files.md"
             );
         }
-        self.vanished.replace(live);
+        self.vanished.replace(marked);
         let mut indexes = stream::iter(files)
-            .map(async |file| self.load_spans(file).await.map(|spans| (file, spans)))
+            .map(async |file| self.load_spans(file, &markers, journal_id).await.map(|spans| (file, spans)))
             .buffered(CONCURRENT_INDEX_READS);
         while let Some((file, spans)) = indexes.try_next().await? {
-            let has_reappeared = lost.contains(&file);
+            let has_reappeared = markers.contains(&Marker::Lost(file));
             let spans = spans.filter(|_| has_tombstones && !has_reappeared).unwrap_or_else(|| {
                 tracing::error!(
                     target: LOGGER,
@@ -145,7 +156,7 @@ impl<D: Disk> RetainedFiles<D> {
                     "a retained journal file {}; segments that need it are damaged; see docs/retained-files.md",
                     match (has_reappeared, has_tombstones) {
                         (true, _) => "was missing or unusable at an earlier start",
-                        (false, true) => "has lost its index, or belongs to another index, another shard or an earlier number of cores",
+                        (false, true) => "has lost its index, or belongs to another index, node or shard, or to an earlier number of cores",
                         (false, false) => "has lost its tombstones",
                     }
                 );
@@ -158,6 +169,8 @@ impl<D: Disk> RetainedFiles<D> {
             self.table.borrow_mut().apply_tombstone(tombstone, self.now_ms.get());
         }
         self.tombstones.replace(tombstones);
+        drop(indexes);
+        self.found_markers.replace(markers);
         Ok(())
     }
 
@@ -197,7 +210,7 @@ impl<D: Disk> RetainedFiles<D> {
     /// Durably marks a file as lost, so that it is ignored if it reappears. A repair moves batches within
     /// their segments, so the file's spans would then cover other batches.
     pub(crate) async fn mark_lost(&self, file: FileNumber) -> Result<(), StorageError> {
-        Ok(Marker::Lost.create(&self.disk, &self.shard_dir, file).await?)
+        Ok(Marker::Lost(file).create(&self.disk, &self.shard_dir).await?)
     }
 
     /// Whether loading has found that the spans of some file are unknown.
@@ -228,13 +241,17 @@ impl<D: Disk> RetainedFiles<D> {
 
     async fn remove_index(&self, file: FileNumber) -> DiskResult<()> {
         // First, because a marker without an index indicates a loss.
-        Marker::Live.remove(&self.disk, &self.shard_dir, file).await?;
+        Marker::Live(file).remove(&self.disk, &self.shard_dir).await?;
         ignore_not_found(self.disk.remove(&self.path(file, FileKind::Index)).await)?;
         ignore_not_found(self.disk.sync_dir(&FileKind::Index.directory(&self.shard_dir)).await)
     }
 
     async fn names(&self, kind: FileKind) -> DiskResult<Vec<String>> {
-        match self.disk.list(&kind.directory(&self.shard_dir)).await {
+        self.list(&kind.directory(&self.shard_dir)).await
+    }
+
+    async fn list(&self, directory: &Path) -> DiskResult<Vec<String>> {
+        match self.disk.list(directory).await {
             Err(error) if error.is_not_found() => Ok(Vec::new()),
             entries => Ok(entries?.into_iter().map(|entry| entry.name).collect()),
         }
@@ -259,11 +276,20 @@ impl<D: Disk> RetainedFiles<D> {
         self.damaged.borrow().clone()
     }
 
-    /// The spans of a data file. `None` if its index is unusable, or describes another file.
-    async fn load_spans(&self, file: FileNumber) -> DiskResult<Option<Vec<(TopicIdPartition, Span)>>> {
+    /// The spans of a data file. `None` if its index is unusable, describes another file, or is another node's.
+    async fn load_spans(
+        &self,
+        file: FileNumber,
+        markers: &BTreeSet<Marker>,
+        journal_id: Option<Uuid>,
+    ) -> DiskResult<Option<Vec<(TopicIdPartition, Span)>>> {
         let Some(index) = self.read_index(file).await? else { return Ok(None) };
         let header = self.read_data_header(&self.path(file, FileKind::Data)).await?;
-        Ok((!index.is_for_another_file(&header)).then_some(index.spans))
+        if index.is_for_another_file(&header) || is_foreign(markers, journal_id, &header) {
+            return Ok(None);
+        }
+        self.origins.borrow_mut().extend(journal_id_of(&header));
+        Ok(Some(index.spans))
     }
 
     /// The first block of a journal file; empty if it cannot be read.
@@ -316,13 +342,15 @@ impl<D: Disk> RetainedFiles<D> {
                 }
             }
         }
+        let (found, damaged) = (self.found_markers.take(), self.damaged_files());
         if self.table().files().is_empty() {
             return Ok(());
         }
-        let (marked, damaged) = (Marker::Live.list(&self.disk, &self.shard_dir).await?, self.damaged_files());
-        let files: Vec<_> = self.table().files().keys().copied().collect();
-        for file in files.into_iter().filter(|file| !marked.contains(file) && !damaged.contains(file)) {
-            self.mark_live(file).await?;
+        let mut wanted: Vec<_> = self.origins.borrow().iter().copied().map(Marker::Origin).collect();
+        let usable = |file: &FileNumber| damaged.binary_search(file).is_err();
+        wanted.extend(self.table().files().keys().copied().filter(usable).map(Marker::Live));
+        for marker in wanted.into_iter().filter(|marker| !found.contains(marker)) {
+            self.mark(marker).await?;
         }
         match self.write_tombstones().await {
             Err(error) if error.is_out_of_space() => Ok(()),
@@ -364,6 +392,10 @@ impl<D: Disk> RetainedFiles<D> {
         spans: &[NewSpan],
     ) -> Result<PreparedFile, StorageError> {
         let header = self.read_data_header(&journal_file.path).await?;
+        if let Some(origin) = journal_id_of(&header).filter(|id| !self.origins.borrow().contains(id)) {
+            Marker::Origin(origin).create(&self.disk, &self.shard_dir).await?;
+            self.origins.borrow_mut().insert(origin);
+        }
         // The journal's sequence keeps numbers unique after all files have been drained.
         self.last_file.update(|last| journal_file.seq.0.max(last + 1));
         let (file, index) = (self.last_file.get(), format::encode_index(&self.owner_name(), &header, spans));
@@ -390,14 +422,14 @@ impl<D: Disk> RetainedFiles<D> {
     /// the spans.
     pub(crate) async fn commit(&self, PreparedFile { file, spans }: PreparedFile) -> DiskResult<()> {
         self.disk.sync_dir(&self.directory).await?;
-        self.mark_live(file).await?;
+        self.mark(Marker::Live(file)).await?;
         self.table.borrow_mut().add(file, spans, self.now_ms.get());
         Ok(())
     }
 
     /// On a full disk, this is left to the next startup.
-    async fn mark_live(&self, file: FileNumber) -> DiskResult<()> {
-        match Marker::Live.create(&self.disk, &self.shard_dir, file).await {
+    async fn mark(&self, marker: Marker) -> DiskResult<()> {
+        match marker.create(&self.disk, &self.shard_dir).await {
             Err(error) if error.is_out_of_space() => Ok(()),
             created => created,
         }
@@ -524,16 +556,19 @@ impl<D: Disk> RetainedFiles<D> {
         Ok(())
     }
 
-    /// Durably hard-links a file and its index into `directory`, so that they outlive their spans.
-    pub(crate) async fn link_into(&self, file: FileNumber, directory: &Path) -> DiskResult<()> {
+    /// Durably hard-links a file and its index into `directory`, so that they outlive their spans. Returns
+    /// whether any link is new.
+    pub(crate) async fn link_into(&self, file: FileNumber, directory: &Path) -> DiskResult<bool> {
         self.disk.create_dir_all(directory).await?;
+        let mut is_new = false;
         for kind in [FileKind::Index, FileKind::Data] {
             match self.disk.hard_link(&self.path(file, kind), &directory.join(kind.name(file))).await {
                 Err(error) if error.kind() == std::io::ErrorKind::AlreadyExists => {}
-                linked => ignore_not_found(linked)?,
+                Ok(()) => is_new = true,
+                failed => ignore_not_found(failed)?,
             }
         }
-        self.disk.sync_dir(directory).await
+        self.disk.sync_dir(directory).await.map(|()| is_new)
     }
 
     /// Writes the list of a partition's spans to its directory, so that tools can find them in the

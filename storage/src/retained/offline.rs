@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use protocol::records::{BatchError, CRC_START, CheckedBatch};
 
 use super::format::{self, DIRECTORY, FileKind, Index, KEPT_SPANS_FILE, TOMBSTONE_FILES, Tombstone};
-use super::markers::Marker;
+use super::markers::{self, Marker, parse_markers};
 use super::reader::{parts_of, replace_with_copy};
 use super::table::{FileNumber, SegmentPosition, Span, SpanTable};
 use crate::clock::MonotonicMs;
@@ -229,10 +229,12 @@ fn read_range(file: &File, range: Range<u64>) -> io::Result<Vec<u8>> {
 fn load(source: &Source, id: TopicIdPartition) -> io::Result<SpanTable> {
     let directory = &source.directory(FileKind::Data);
     let (mut table, now_ms) = (SpanTable::default(), MonotonicMs::default());
+    let shard_files = if let Source::Shard(shard_dir) = source { children(shard_dir) } else { Vec::new() };
+    let markers = parse_markers(shard_files.iter().filter_map(|path| path.file_name()?.to_str()));
     for file in
         children(directory).iter().filter_map(|path| FileKind::Data.parse(path.file_name()?.to_str()?))
     {
-        if matches!(source, Source::Shard(shard_dir) if shard_dir.join(Marker::Lost.name(file)).exists()) {
+        if markers.contains(&Marker::Lost(file)) {
             continue;
         }
         let index = match source.open(FileKind::Index, file) {
@@ -245,7 +247,9 @@ fn load(source: &Source, id: TopicIdPartition) -> io::Result<SpanTable> {
             let header = source
                 .open(FileKind::Data, file)
                 .and_then(|data| read_range(&data, 0..FILE_HEADER_BYTES as u64));
-            header.is_ok_and(|header| index.is_for_another_file(&header))
+            header.is_ok_and(|header| {
+                index.is_for_another_file(&header) || markers::is_foreign(&markers, None, &header)
+            })
         };
         let index = format::parse_index(&source.owner(), file, &read_range(&index, 0..end as u64)?);
         let index = index.filter(|index| has_partition(index) && !is_foreign(index));

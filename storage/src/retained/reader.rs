@@ -16,6 +16,7 @@ use super::directory::RetainedFiles;
 use super::format::{Extent, FileKind};
 use super::table::{FileNumber, SegmentPosition, Span};
 use crate::disk::{Disk, DiskFile, DiskResult};
+use crate::journal::{ENTRY_HEADER_BYTES, is_header_of};
 use crate::store::disk_gates::DiskGates;
 use crate::types::{Offset, TopicIdPartition};
 
@@ -205,6 +206,24 @@ impl<D: Disk> RetainedFiles<D> {
             end
         });
         Ok(ends.collect())
+    }
+
+    /// Whether `batch`, read from `position` of the span's segment, is exactly as it was journaled.
+    pub(crate) async fn matches_entry(
+        &self,
+        span: &Span,
+        position: u64,
+        batch: &[u8],
+        access: Access,
+    ) -> DiskResult<bool> {
+        let (extents, from) = (self.extents(span, access).await?, position - span.range().start);
+        let Some((first, _)) = parts_of(&extents.unwrap_or_default(), from..from + 1).pop() else {
+            return Ok(false);
+        };
+        let range = first.start.saturating_sub(ENTRY_HEADER_BYTES as u64)..first.start;
+        let mut header = [0; ENTRY_HEADER_BYTES];
+        self.read_parts((span.file, FileKind::Data), &[(range, 0)], &mut header, access).await?;
+        Ok(is_header_of(&header, batch))
     }
 
     /// A span's extents, or `None` if the index is damaged.

@@ -119,10 +119,11 @@ impl<D: Disk> ShardStore<D> {
         let shard = config.shard;
         let gates = Rc::new(DiskGates::new(config.device.clone()).with_timer(config.sleep.clone()));
         let block_cache_bytes = (config.cache_bytes / 2).min(BLOCK_CACHE_BYTES_MAX);
-        let load_retained = async |dir: &Path| {
-            RetainedFiles::load(disk.clone(), dir, Rc::clone(&gates), block_cache_bytes, now_ms).await
+        let load_retained = async |dir: &Path, journal_id| {
+            RetainedFiles::load(disk.clone(), dir, journal_id, Rc::clone(&gates), block_cache_bytes, now_ms)
+                .await
         };
-        let retained = load_retained(&dir).await?;
+        let retained = load_retained(&dir, scan.journal_id()).await?;
         let shared = Shared::new(disk.clone(), config, journal, retained, now_ms);
         shared.require_scrub_if_damaged(&shared.retained).await?;
         shared.retained.clean_up().await?;
@@ -137,20 +138,25 @@ impl<D: Disk> ShardStore<D> {
         if is_migrating {
             let mut retained_bytes = 0;
             for old_shard in 0..old.shards {
-                let retained = load_retained(&old.shard_dir(&data_dir, old_shard)).await?;
+                let retained = load_retained(&old.shard_dir(&data_dir, old_shard), None).await?;
                 retained_bytes += retained.table().live_bytes();
             }
             shared.check_space_to_migrate(retained_bytes).await?;
             let mut clean_shards = 0;
             for old_shard in 0..old.shards {
                 let old_dir = old.shard_dir(&data_dir, old_shard);
-                let retained = load_retained(&old_dir).await?;
+                let state = match read_old_checkpoints(&disk, &old_dir, format_version).await? {
+                    Some(found) => Some((found, Scan::open(disk.clone(), &old_dir.join("journal")).await?)),
+                    None => None,
+                };
+                let journal_id = state.as_ref().and_then(|(_, old_scan)| old_scan.journal_id());
+                let retained = load_retained(&old_dir, journal_id).await?;
                 shared.migrate_spans(&retained).await?;
                 // Shard 0 resolves the spans of partitions that are assigned to no shard.
                 if shard == 0 || !retained.suspect_spans().await?.is_empty() {
                     old_retained.push(retained);
                 }
-                let Some(found) = read_old_checkpoints(&disk, &old_dir, format_version).await? else {
+                let Some((found, old_scan)) = state else {
                     has_lost_checkpoints |= was_opened;
                     continue;
                 };
@@ -158,7 +164,6 @@ impl<D: Disk> ShardStore<D> {
                 if found.has_downgrade_guard {
                     checkpoint_log.write_downgrade_guard().await?;
                 }
-                let old_scan = Scan::open(disk.clone(), &old_dir.join("journal")).await?;
                 has_lost_checkpoints |= are_checkpoints_lost(&found, &old_scan, was_opened);
                 checkpoints.has_records |= found.has_records;
                 checkpoints.partitions.extend(found.partitions);
@@ -445,6 +450,12 @@ impl<D: Disk> ShardStore<D> {
     /// producers.
     pub fn has_capacity(&self) -> bool {
         self.shared.has_capacity()
+    }
+
+    /// Announces the sizes of a request's batches. If one exceeds a journal file, the store has no capacity
+    /// until it has created a larger file.
+    pub fn expect_batches(&self, sizes: impl Iterator<Item = usize> + Clone) {
+        self.shared.journal.expect_entries(sizes);
     }
 
     /// Waits until there is capacity, or until the store rejects all appends, in which case waiting would not

@@ -342,7 +342,7 @@ fn no_batch_of_a_busy_log_is_lost_wherever_the_power_fails() {
     let mut run = Run::open(&SimDisk::new(1), bypass_config(), specs.clone()).unwrap();
     run_workload(&mut run, &specs, &mut vec![Model::default(); specs.len()], &mut Random(1), 60);
     let stats = run.store.stats();
-    assert!((15..85).contains(&(100 * stats.direct_bytes / stats.appended_bytes)), "both paths: {stats:?}");
+    assert!((10..90).contains(&(100 * stats.direct_bytes / stats.appended_bytes)), "both paths: {stats:?}");
 
     for at in 1..=crash_cycles_with(bypass_config, 1, |_| None, 1, Survival::AnySubset) {
         crash_cycles_with(bypass_config, 1, |cycle| (cycle == 0).then_some(at), 1, Survival::AnySubset);

@@ -193,8 +193,12 @@ fn new_logs_are_created_immediately_when_commits_stop_or_the_store_closes() {
 fn new_logs_are_created_before_the_journal_is_short_of_space() {
     let mut store = with_new_logs();
     // A little over a third of the journal.
-    (0..19).for_each(|_| store.commit());
-    store.run.settle();
+    for n in 0..19 * COMMITS {
+        let log = store.run.log(&store.specs[n % LOGS]);
+        store.run.append_durably(&log, &batch(BatchOptions::default(), n as u64, 10, 10_000, NOW));
+        // Lets the journal create its next file, whose absence would count as pressure.
+        store.run.settle();
+    }
     let stats = store.run.store.stats();
     assert_eq!((segment_count(store.run.store.disk()), stats.retained_files), (32, 0));
     assert!(stats.flush_rounds > 0);

@@ -3,7 +3,9 @@
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
-use futures::FutureExt;
+use futures::future::LocalBoxFuture;
+use futures::stream::FuturesUnordered;
+use futures::{FutureExt, StreamExt};
 use protocol::records::BatchOptions;
 use storage::clock::{MonotonicMs, ValidatedWallClockMs};
 use storage::config::TieringConfig;
@@ -14,7 +16,7 @@ use storage::journal::Durability;
 use storage::retained::SegmentFile;
 use storage::store::{JournalBypass, TopicStatus, remove_deleted_partitions};
 use storage::wake::yield_now;
-use storage::{LogConfig, Offset, PartitionSpec, StoreConfig};
+use storage::{LogConfig, Offset, PartitionSpec, ShardStore, StorageError, StoreConfig};
 
 use crate::harness::*;
 use crate::repair::{Peer, remove, scrub, segments};
@@ -22,6 +24,8 @@ use crate::repair::{Peer, remove, scrub, segments};
 const PARTITIONS: usize = 8;
 const TOMBSTONES: [&str; 2] = ["tombstones", "tombstones.copy"];
 const MINUTE_MS: i64 = 60_000;
+/// The size of one write of a drain.
+const PIECE_BYTES: u64 = 256 << 10;
 
 fn config() -> StoreConfig {
     let mut config = StoreConfig { cache_bytes: 8 << 20, max_open_files: 64, ..retaining_config() };
@@ -339,9 +343,8 @@ fn damage_to_a_retained_file_is_never_served_and_is_repaired_from_another_replic
     }
 }
 
-#[test]
-fn a_drain_yields_to_the_flusher_between_the_pieces_of_a_span() {
-    const PIECE_BYTES: u64 = 256 << 10;
+/// A topic whose only retained file has one span of several pieces, and its store's configuration.
+fn topic_with_one_long_span() -> (Topic, StoreConfig) {
     let (disk, mut config) = (SimDisk::new(1), config());
     config.journal.file_bytes = 4 * PIECE_BYTES;
     let specs = vec![spec(0, &Rc::new(LogConfig { segment_bytes: 64 << 20, ..small_log_config() }))];
@@ -351,25 +354,50 @@ fn a_drain_yields_to_the_flusher_between_the_pieces_of_a_span() {
     topic.produce(1, 0);
     topic.run.pool.run_until(topic.run.store.flush()).unwrap();
     topic.produce(120, 1);
-    let (store, before) = (&topic.run.store, topic.run.store.stats());
-    assert!(before.retained_files == 1 && before.undrained_bytes > 2 * PIECE_BYTES, "{before:?}");
+    let stats = topic.run.store.stats();
+    assert!(stats.retained_files == 1 && stats.undrained_bytes > 2 * PIECE_BYTES, "{stats:?}");
+    (topic, config)
+}
 
-    // A round becomes due during the write of the first piece. It cannot start until the pool runs.
-    topic.disk.set_latency(|operation| match operation {
+/// Starts a drain, and makes a round due during its first write. The round cannot start until the pool runs.
+fn interrupted_drain<'a>(
+    disk: &SimDisk,
+    store: &'a ShardStore<SimDisk>,
+) -> LocalBoxFuture<'a, Result<(), StorageError>> {
+    disk.set_latency(|operation| match operation {
         SimOp::Write => yield_now().boxed_local(),
         _ => async {}.boxed_local(),
     });
-    let mut drain = Box::pin(store.drain());
+    let mut drain = store.drain().boxed_local();
     assert!(drain.as_mut().now_or_never().is_none());
-    topic.disk.set_latency(|_| async {}.boxed_local());
+    disk.set_latency(|_| async {}.boxed_local());
     store.tick(MonotonicMs(NOW + MINUTE_MS), ValidatedWallClockMs(NOW)).now_or_never().unwrap().unwrap();
     assert!(drain.as_mut().now_or_never().is_none(), "the drain waits for the flusher");
+    drain
+}
+
+#[test]
+fn a_drain_yields_to_the_flusher_between_the_pieces_of_a_span() {
+    let (mut topic, config) = topic_with_one_long_span();
+    let (store, before) = (&topic.run.store, topic.run.store.stats());
+    let drain = interrupted_drain(&topic.disk, store);
     let written = store.stats().segment_written_bytes - before.segment_written_bytes;
     assert!((1..=PIECE_BYTES).contains(&written), "{written} bytes");
 
     topic.run.pool.run_until(drain).unwrap();
     assert_eq!(store.stats().undrained_bytes, 0);
     topic.restart(config, |_| {}).assert_readable();
+}
+
+#[test]
+fn a_drain_stops_waiting_for_a_flusher_that_has_run_out_of_space() {
+    let (mut topic, _) = topic_with_one_long_span();
+    // Polls the drain only when it is woken.
+    let mut drain = FuturesUnordered::from_iter([interrupted_drain(&topic.disk, &topic.run.store)]);
+    assert!(drain.next().now_or_never().is_none());
+    topic.disk.fill_up_after(SimOp::Write, 0);
+    topic.run.pool.run_until_stalled();
+    assert!(drain.next().now_or_never().flatten().is_some());
 }
 
 #[test]
@@ -723,21 +751,27 @@ fn a_drain_verifies_checksums() {
 }
 
 #[test]
-fn a_drain_verifies_base_offsets_and_keeps_the_restored_batch() {
-    let (copies, topic) = (complete_segments(), Topic::new(config()));
-    let log = topic.expected[0].clone();
-    let mut topic = topic.restart(config(), |disk| {
-        copies.iter().for_each(|(content, path)| write(disk, path, content));
-        let data = &data_files(disk)[1];
-        let content = disk.content(data).unwrap();
-        let find = |batch: &[u8]| content.windows(100).position(|bytes| *bytes == batch[..100]);
-        let position = log.chunks(log.len() / 60).filter_map(find).nth(2).unwrap();
-        disk.corrupt(data, position as u64 + 7, 0x10);
-    });
-    topic.run.pool.run_until(topic.run.store.drain()).unwrap();
-    assert_eq!(topic.run.store.stats().damaged_partitions, 1);
-    repair_without_peers(&mut topic);
-    topic.crash().assert_readable();
+fn a_drain_verifies_base_offsets_and_leader_epochs_and_keeps_the_restored_batch() {
+    const BASE_OFFSET: u64 = 7;
+    const LEADER_EPOCH: u64 = 15;
+    let copies = complete_segments();
+    // The first batch of a span has no predecessor to compare with.
+    for (nth, field) in [(0, BASE_OFFSET), (2, BASE_OFFSET), (0, LEADER_EPOCH), (2, LEADER_EPOCH)] {
+        let topic = Topic::new(config());
+        let log = topic.expected[0].clone();
+        let mut topic = topic.restart(config(), |disk| {
+            copies.iter().for_each(|(content, path)| write(disk, path, content));
+            let data = &data_files(disk)[1];
+            let content = disk.content(data).unwrap();
+            let find = |batch: &[u8]| content.windows(100).position(|bytes| *bytes == batch[..100]);
+            let position = log.chunks(log.len() / 60).filter_map(find).nth(nth).unwrap();
+            disk.corrupt(data, position as u64 + field, 0x10);
+        });
+        topic.run.pool.run_until(topic.run.store.drain()).unwrap();
+        assert_eq!(topic.run.store.stats().damaged_partitions, 1, "batch {nth}, byte {field}");
+        repair_without_peers(&mut topic);
+        topic.crash().assert_readable();
+    }
 }
 
 #[test]
@@ -920,21 +954,40 @@ fn new_files_do_not_reuse_the_numbers_of_lost_ones() {
     assert_eq!(files(&topic.disk, "/data/strays", "data"), Vec::<PathBuf>::new());
 }
 
+fn with_journal_id(id: u128) -> StoreConfig {
+    let mut config = config();
+    config.journal.new_journal_id = uuid::Uuid::from_u128(id);
+    config
+}
+
 #[test]
 fn another_nodes_file_with_the_same_layout_is_never_served() {
-    let mut other_config = config();
-    other_config.journal.new_journal_id = uuid::Uuid::from_u128(62);
-    let other = Topic::new(other_config);
+    let other = Topic::new(with_journal_id(62));
     let data = data_files(&other.disk)[1].clone();
-    let foreign = other.disk.content(&data).unwrap();
-    let topic = Topic::new(config());
-    let intact = read_as_tool(&topic.disk, &segments(&topic.disk));
-    let topic = topic.restart(config(), |disk| {
-        write(disk, &data, &foreign);
-        assert!(read_as_tool(disk, &segments(disk))[..intact.len() / 2] != intact[..intact.len() / 2]);
-    });
-    assert_eq!(topic.run.store.stats().damaged_partitions, PARTITIONS);
-    assert!(contents(&topic.disk, &files(&topic.disk, "/data/strays", "data")) == foreign);
+    for copied in [vec![data.clone()], vec![data.clone(), index_of(&data)]] {
+        let topic = Topic::new(config());
+        let intact = read_as_tool(&topic.disk, &segments(&topic.disk));
+        let topic = topic.restart(config(), |disk| {
+            copied.iter().for_each(|path| write(disk, path, &other.disk.content(path).unwrap()));
+            assert!(read_as_tool(disk, &segments(disk))[..intact.len() / 2] != intact[..intact.len() / 2]);
+        });
+        assert_eq!(topic.run.store.stats().damaged_partitions, PARTITIONS);
+        let strays = files(&topic.disk, "/data/strays", "data");
+        assert!(contents(&topic.disk, &strays) == other.disk.content(&data).unwrap());
+    }
+}
+
+#[test]
+fn the_files_of_a_replaced_journal_stay_usable() {
+    for lost_extensions in [&["journal"][..], &["journal", "origin"]] {
+        let topic = Topic::new(config()).restart(with_journal_id(62), |disk| {
+            let lost = lost_extensions.iter().flat_map(|extension| files(disk, "/data/shards", extension));
+            lost.for_each(|path| remove(disk, &path));
+        });
+        let topic = topic.restart(config(), |_| {});
+        assert!(topic.run.store.stats().retained_files > 0);
+        assert_eq!(files(&topic.disk, "/data/strays", "data"), Vec::<PathBuf>::new());
+    }
 }
 
 #[test]

@@ -92,6 +92,7 @@ pub fn append_all<H: AppendHost>(
     appends: Few<PartitionAppend>,
     options: AppendOptions,
 ) -> impl Future<Output = Few<AppendResult>> + use<H> {
+    host.store().expect_batches(appends.iter().map(|append| append.records.len()));
     // The batches are appended even if the future is dropped.
     let queued = AppendQueue::call(host, move |host| append_now(host, &appends, options));
     async move { queued.await.await }

@@ -1,5 +1,6 @@
 //! Queues appends while the store has no capacity: its cache of unflushed data or its journal is nearly full,
-//! the flusher throttles appends, or the store must first measure or release disk space.
+//! the flusher throttles appends, or the store must first measure or release disk space, or create a journal
+//! file for a very large batch.
 //!
 //! A producer's batches must not be reordered, so once one append is queued, all later appends of the shard
 //! queue behind it. The queue needs no limit of its own: each batch is charged to the request budget of the

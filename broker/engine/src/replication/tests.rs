@@ -187,6 +187,7 @@ fn log_config() -> Rc<LogConfig> {
 fn store_config() -> StoreConfig {
     let mut config = StoreConfig::new("/data", 0, 1, Uuid::from_u128(1));
     config.journal.file_bytes = 64 << 10;
+    config.journal.oversized_file_bytes = 1 << 20;
     config.journal.max_files = 4;
     config.journal.max_commit_bytes = 16 << 10;
     config.cache_bytes = 96 << 10;

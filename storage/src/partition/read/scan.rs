@@ -134,8 +134,14 @@ mod tests {
             disk.create_dir_all(directory).await.unwrap();
             write_file(&disk, &directory.join("log"), &batch).await.unwrap();
             let file = Rc::new(disk.open(&directory.join("log"), OpenMode::READ).await.unwrap());
-            let retained =
-                RetainedFiles::load(disk, directory, Rc::new(DiskGates::new(None)), 0, Default::default());
+            let retained = RetainedFiles::load(
+                disk,
+                directory,
+                None,
+                Rc::new(DiskGates::new(None)),
+                0,
+                Default::default(),
+            );
             let id = TopicIdPartition::new(uuid::Uuid::nil(), PartitionId(0));
             let file = SegmentReader::new(file, retained.await.unwrap(), id, Offset::ZERO);
             assert!(may_allocate(&file, 0, batch.len()).await.unwrap());

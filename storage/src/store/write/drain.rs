@@ -92,23 +92,25 @@ fn next_batches(batch_ends: &[u64], position: u64, span_end: u64) -> Vec<Range<u
 /// Verifies the `batches` of a piece, and returns whether all are intact. A corrupt batch is replaced with
 /// the segment's copy if that is intact, as after an interrupted drain or a restore from a backup.
 ///
-/// Checksums do not cover base offsets, but a span has no gaps: `next_offset` is the end of the preceding
-/// batch, if known. Leader epochs are left to readers and the scrub.
+/// A batch's checksum covers neither its base offset nor its leader epoch. They must equal `expected`, which
+/// follows from the preceding batch, or be confirmed by `matches_entry` for the batch at a position.
 async fn verify_piece(
     piece: &mut [u8],
     batches: &[Range<usize>],
     (segment, base_offset): (&impl DiskFile, Offset),
     position: u64,
-    next_offset: &mut Option<i64>,
+    expected: &mut Option<(i64, i32)>,
+    matches_entry: impl AsyncFn(u64, &[u8]) -> DiskResult<bool>,
 ) -> DiskResult<bool> {
     let mut is_intact = !batches.is_empty();
     for range in batches {
-        let (batch, expected) = (&mut piece[range.clone()], *next_offset);
-        *next_offset = CheckedBatch::parse(batch)
-            .ok()
-            .filter(|batch| expected.is_none_or(|expected| batch.base_offset() == expected))
-            .map(|batch| batch.next_offset());
-        if next_offset.is_some() {
+        let (batch, wanted) = (&mut piece[range.clone()], expected.take());
+        if let Ok(parsed) = CheckedBatch::parse(batch)
+            && let epoch = parsed.leader_epoch()
+            && (wanted == Some((parsed.base_offset(), epoch))
+                || matches_entry(position + range.start as u64, batch).await?)
+        {
+            *expected = Some((parsed.next_offset(), epoch));
             continue;
         }
         is_intact = false;
@@ -253,7 +255,7 @@ impl<D: Disk> Shared<D> {
             };
         };
         let (file, mut position, mut is_intact) = (file?, span.range().start, true);
-        let (batch_ends, mut next_offset) = (retained.batch_ends(&span, access).await?, None);
+        let (batch_ends, mut expected) = (retained.batch_ends(&span, access).await?, None);
         while let Some(span_end) = current().map(|span| span.range().end).filter(|end| position < *end) {
             let batches = next_batches(&batch_ends, position, span_end);
             let len = batches.last().map_or(PIECE_BYTES.min(span_end - position) as usize, |last| last.end);
@@ -265,9 +267,12 @@ impl<D: Disk> Shared<D> {
             else {
                 break;
             };
-            let (segment, mut end_offset) = ((&file, span.start.segment), next_offset);
+            let (segment, mut next) = ((&file, span.start.segment), expected);
+            let matches_entry =
+                async |position, batch: &[u8]| retained.matches_entry(&span, position, batch, access).await;
             let is_valid =
-                verify_piece(&mut piece[..len], &batches, segment, position, &mut end_offset).await?;
+                verify_piece(&mut piece[..len], &batches, segment, position, &mut next, matches_entry)
+                    .await?;
             drop(permit);
             let write_guard = match log {
                 Some(log) => Some(log.lock_writes().await),
@@ -284,7 +289,7 @@ impl<D: Disk> Shared<D> {
                 };
                 add(&self.counters.segment_written_bytes, len as u64);
                 self.space.record_used(len as u64);
-                (position, next_offset) = (end, end_offset);
+                (position, expected) = (end, next);
                 is_intact &= is_whole && is_valid && is_filled;
             }
             drop((write_guard, piece));
@@ -318,8 +323,10 @@ impl<D: Disk> Shared<D> {
         let directory = strays::latest_strays_directory(&self.disk, &self.config.data_dir)
             .await?
             .join(retained.owner_name());
-        tracing::warn!(target: LOGGER, path = %directory.display(), file, "keeping a retained journal file whose records cannot be copied to their segment");
-        Ok(retained.link_into(file, &directory).await?)
+        if retained.link_into(file, &directory).await? {
+            tracing::warn!(target: LOGGER, path = %directory.display(), file, "keeping a retained journal file whose records cannot be copied to their segment");
+        }
+        Ok(())
     }
 }
 

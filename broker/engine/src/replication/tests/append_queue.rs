@@ -3,7 +3,7 @@
 use broker_runtime::placement::ShardId;
 
 use super::*;
-use crate::data::append::{AppendOptions, PartitionAppend, append_now};
+use crate::data::append::{AppendOptions, PartitionAppend, append_all, append_now};
 use crate::data::host::AppendHost;
 
 impl AppendHost for TestHost {
@@ -81,4 +81,24 @@ fn a_batch_does_not_overtake_one_rejected_with_not_enough_replicas() {
     assert_eq!(produce(0), Err(ErrorCode::NOT_ENOUGH_REPLICAS));
     cluster.settle();
     assert_eq!([1, 0, 1].map(produce), [Err(ErrorCode::NOT_ENOUGH_REPLICAS), Ok(0), Ok(1)]);
+}
+
+#[test]
+fn batches_that_exceed_a_journal_file_wait_for_a_larger_one() {
+    let mut cluster = Cluster::new(1, "1");
+    cluster.settle();
+    let (host, id) = (Rc::clone(&cluster.nodes[0].process.as_ref().unwrap().host), cluster.id(0));
+    host.store.update_config(id.topic_id, &Rc::new(LogConfig::default()));
+    let produce = |sequence| {
+        let records = batch(7, sequence, 200_000).into();
+        let append = PartitionAppend { id, leader_epoch: LeaderEpoch(0), records, validation: None };
+        let options =
+            AppendOptions { wait_until_durable: false, ..AppendOptions::replicated(Duration::from_secs(30)) };
+        append_all(&host, protocol::wire::Few::one(append), options)
+    };
+    let pipelined = [0, 1].map(produce);
+    cluster.settle();
+    let offsets =
+        pipelined.map(|results| results.now_or_never().unwrap()[0].clone().map(|it| it.base_offset));
+    assert_eq!(offsets, [Ok(0), Ok(1)]);
 }
