@@ -18,6 +18,16 @@ REPAIRED = "broker_log_repaired_segments_total"
 IDLE_RUNS, REPAIR_SECONDS_MAX = 3, 60
 
 
+def node_pair(machine: Machine) -> tuple[list[str], list[str]]:
+    """The arguments of nodes 1 and 2 of a cluster."""
+    secret = Path(machine.folder, "cluster.secret")
+    secret.write_text(secrets.token_hex(32))
+    common = ["--set", f"controller_quorum_voters={voters(free_ports(1))}", "--set", f"cluster_secret_file={secret}"]
+    # Node 1 is the only voter, so that the quorum survives the other node's restart.
+    broker_only = ["--node-id", "2", "--set", "process_roles=broker", "--set", "cluster_listen=127.0.0.1:0"]
+    return common, [*common, *broker_only]
+
+
 def measure_repair(node: Broker, segments: int) -> tuple[list[dict[str, int]], float]:
     """Produces until the repair ends. Returns the latencies of the runs that it outlasted, and the segments repaired per second during them."""
     latencies: list[dict[str, int]] = []
@@ -36,12 +46,8 @@ def measure_repair(node: Broker, segments: int) -> tuple[list[dict[str, int]], f
 
 def repair(machine: Machine, figures: Any, options: argparse.Namespace) -> None:
     """Latency of a producer at 2,000/s before, during and after the repair of 400 MB on its node, as medians of runs of 1 s."""
-    secret = Path(machine.folder, "repair.secret")
-    secret.write_text(secrets.token_hex(32))
-    common = ["--set", f"controller_quorum_voters={voters(free_ports(1))}", "--set", f"cluster_secret_file={secret}"]
-    # The peer is the only voter, so that the quorum survives the other node's restart.
-    broker_only = ["--node-id", "2", "--set", "process_roles=broker", "--set", "cluster_listen=127.0.0.1:0"]
-    with machine.broker(*common, cores=machine.client_cores) as peer, machine.broker(*common, *broker_only) as node:
+    first, second = node_pair(machine)
+    with machine.broker(*first, cores=machine.client_cores) as peer, machine.broker(*second) as node:
         brokerctl = [os.path.join(machine.bin_dir, "brokerctl"), "--bootstrap", peer.bootstrap]
         for topic, replicas in (("damaged", "1,2"), ("paced", "2")):
             peer.ask("topics", {"name": topic, "partitions": 1, "configs": {"segment.bytes": 32 << 20}})

@@ -2,11 +2,13 @@
 
 import argparse
 import os
+import subprocess
 import tempfile
 import time
 from typing import Any
 
 from machine import Broker, Machine
+from repair import node_pair
 from volume import Volume, throttled_volume
 
 DEFAULT_PRODUCER = ["--size", "1KiB", "--linger-ms", "5", "--idempotent", "--batch-bytes", "16KiB"]
@@ -53,6 +55,21 @@ def measure(broker: Broker, volume: Volume, figures: Any, name: str, load: list[
     figures.add(f"{name}: catch-up read relative to segments", retained / catch_up_rate(broker), "")
 
 
+def measure_follower(machine: Machine, on_volume: Machine, volume: Volume, figures: Any, baseline: float) -> None:
+    """Only the follower is on the volume. With acks=all, it limits the producer."""
+    first, second = node_pair(machine)
+    with machine.broker(*first, cores=machine.client_cores) as leader, on_volume.broker(*second):
+        brokerctl = [os.path.join(machine.bin_dir, "brokerctl"), "--bootstrap", leader.bootstrap]
+        leader.ask("topics", {"name": "replicated", "partitions": 24})
+        subprocess.run([*brokerctl, "partition", "move", "replicated", "--to", "1,2"], check=True, stdout=subprocess.DEVNULL)
+        load = ["--topic", "replicated", "--rate", "max", *DEFAULT_PRODUCER, "--warmup", "0s", "--duration"]
+        leader.bench("produce", *load, "8s")
+        before, result = volume.written_bytes(), leader.bench("produce", *load, "6s")
+        name = "throttled volume of a follower"
+        figures.add(f"{name}, relative to buffered writes", result["payload_bytes_per_second"] / baseline, "")
+        figures.add(f"{name}: bytes on disk per byte", (volume.written_bytes() - before) / result["payload_bytes"], "")
+
+
 def throttled(machine: Machine, figures: Any, options: argparse.Namespace) -> None:
     """Throughput, write amplification and catch-up reads on a volume limited to 125 MiB/s and 3,000 IOPS. Needs root."""
     with throttled_volume(machine.folder) as volume:
@@ -62,3 +79,4 @@ def throttled(machine: Machine, figures: Any, options: argparse.Namespace) -> No
         for name, load in LOADS.items():
             with on_volume.broker() as broker:
                 measure(broker, volume, figures, f"throttled volume, {name}", load, baseline)
+        measure_follower(machine, on_volume, volume, figures, baseline)
