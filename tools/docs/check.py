@@ -5,9 +5,11 @@ import json
 import re
 import sys
 from collections.abc import Iterable, Iterator
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import commands
+import walk
 from pages import CODE_SPAN, Outcome, Page
 from programs import REPO, output, run, set_up
 
@@ -16,6 +18,7 @@ from broker import Report
 # Code outside `promql` blocks is a query if it applies a function, a selector or an operator to a metric.
 METRIC = r"(?:(?:broker|kafka|process)_\w+|up)\b"
 QUERY = re.compile(rf'\({METRIC}|\b{METRIC}(\[|\{{\w+[=!]~?"| ([<>/*+-]|[=!<>]=) )')
+CONCURRENT_PAGES = 3
 SOURCE_REFERENCE = re.compile(r'(?:"([^"\n]+)" (?:in|of) )?(?<![\w/])(docs/[\w/-]+\.md)(?:#([\w-]+))?')
 
 
@@ -78,9 +81,12 @@ def main() -> int:
     pages = [Page(path) for path in [REPO / "README.md", *sorted(REPO.glob("docs/**/*.md"))]]
     report = Report("manual")
     record(report, "references in the sources", source_references())
-    checks = {"links": links, "queries": queries, "TOML examples": toml_examples, "commands parsed": commands.parsed, "lines executed": commands.executed}
+    checks = {"links": links, "queries": queries, "TOML examples": toml_examples, "commands parsed": commands.parsed}
     for what, check in checks.items():
         record(report, what, ((page.path, outcome) for page in pages for outcome in check(page)))
+    with ThreadPoolExecutor(CONCURRENT_PAGES) as pool:
+        walks = zip(pages, pool.map(walk.executed, pages), strict=True)
+        record(report, "statements and their preparations executed", ((page.path, outcome) for page, outcomes in walks for outcome in outcomes))
     return report.close()
 
 

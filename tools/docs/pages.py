@@ -31,6 +31,11 @@ class Page:
     def blocks(self, *languages: str) -> list[str]:
         return [textwrap.dedent(body) for language, body in FENCE.findall(self.text) if language in languages]
 
+    def statements(self) -> list[str]:
+        """The statements of the `sh` blocks: loops, and lines with their continuations."""
+        statement = re.compile(r"^for .*?^done$|^[^#\s].*?(?<![\\|])$", re.MULTILINE | re.DOTALL)
+        return [found for block in self.blocks("sh") for found in statement.findall(block)]
+
     def headings(self) -> list[str]:
         return re.findall(r"(?m)^#+ (.*)", self.prose.replace("`", ""))
 
