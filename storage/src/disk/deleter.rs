@@ -48,7 +48,7 @@ impl BackgroundDeleter {
                 while !is_expedited() && queued_at.elapsed() < delay {
                     thread::park_timeout(delay.saturating_sub(queued_at.elapsed()));
                 }
-                match if is_expedited() { remove_immediately(&path) } else { remove(&path) } {
+                match remove(&path, &is_expedited) {
                     Err(error) if error.kind() != io::ErrorKind::NotFound => {
                         tracing::warn!(target: LOGGER, path = %path.display(), %error, "cannot remove deleted file; will retry at the next start");
                     }
@@ -72,12 +72,12 @@ impl BackgroundDeleter {
 }
 
 /// Removes a file, or a directory with its files.
-fn remove(path: &Path) -> io::Result<()> {
+fn remove(path: &Path, is_expedited: &dyn Fn() -> bool) -> io::Result<()> {
     if !fs::symlink_metadata(path)?.is_dir() {
-        return remove_file(path);
+        return remove_file(path, is_expedited);
     }
     for entry in open_with_retry(|| fs::read_dir(path))? {
-        remove_file(&entry?.path())?;
+        remove_file(&entry?.path(), is_expedited)?;
     }
     fs::remove_dir(path)
 }
@@ -90,7 +90,7 @@ pub(super) fn remove_immediately(path: &Path) -> io::Result<()> {
     }
 }
 
-fn remove_file(path: &Path) -> io::Result<()> {
+fn remove_file(path: &Path, is_expedited: &dyn Fn() -> bool) -> io::Result<()> {
     let file = open_with_retry(|| fs::OpenOptions::new().write(true).open(path))?;
     fs::remove_file(path)?;
     let metadata = file.metadata()?;
@@ -98,7 +98,7 @@ fn remove_file(path: &Path) -> io::Result<()> {
         return Ok(());
     }
     let mut bytes = metadata.len();
-    while bytes > STEP_BYTES {
+    while bytes > STEP_BYTES && !is_expedited() {
         bytes -= STEP_BYTES;
         file.set_len(bytes)?;
         thread::sleep(STEP_INTERVAL);
@@ -119,10 +119,10 @@ mod tests {
         for (name, bytes) in [("large.log", STEP_BYTES + 1), ("empty.index", 0)] {
             fs::File::create(directory.join(name)).unwrap().set_len(bytes).unwrap();
         }
-        remove(&file).unwrap();
-        remove(&directory).unwrap();
+        remove(&file, &|| false).unwrap();
+        remove(&directory, &|| false).unwrap();
         assert_eq!(fs::read_dir(root.path()).unwrap().count(), 0);
-        assert_eq!(remove(&file).unwrap_err().kind(), io::ErrorKind::NotFound);
+        assert_eq!(remove(&file, &|| false).unwrap_err().kind(), io::ErrorKind::NotFound);
     }
 
     #[test]
@@ -152,8 +152,8 @@ mod tests {
             fs::write(&file, &content).unwrap();
             fs::hard_link(&file, backup.path().join(file.file_name().unwrap())).unwrap();
         }
-        remove(&data.path().join("a.log.deleted")).unwrap();
-        remove(&directory).unwrap();
+        remove(&data.path().join("a.log.deleted"), &|| false).unwrap();
+        remove(&directory, &|| false).unwrap();
         assert_eq!(fs::read_dir(data.path()).unwrap().count(), 0);
         for name in ["a.log.deleted", "b.log"] {
             assert!(fs::read(backup.path().join(name)).unwrap() == content, "{name} has changed");
