@@ -60,7 +60,7 @@ fn fit(MergedConfig { config, origins }: &mut MergedConfig, total_bytes: u64, sh
 /// free disk space.
 fn fit_cache(MergedConfig { config, origins }: &mut MergedConfig, cache_bytes: u64, available_bytes: u64) {
     let limit_bytes = (cache_bytes / JOURNAL_FILES_PER_CACHE).max(JOURNAL_FILE_BYTES_MIN_FOR_CACHE);
-    // A batch that exceeds a file stalls the shard's appends.
+    // A batch that exceeds a file may need a retry.
     let batch_bytes = config.topic_defaults.get("message.max.bytes").and_then(|bytes| bytes.parse().ok());
     let bytes = u64::next_power_of_two(batch_bytes.map_or(0, |bytes: u32| u64::from(bytes) * 2))
         .max(1 << limit_bytes.ilog2());

@@ -12,7 +12,7 @@ use super::{
     writer,
 };
 use crate::{
-    disk::{Disk, DiskFile, block_align},
+    disk::{Disk, DiskFile},
     error::{DiskError, JournalError, StorageError},
 };
 use std::{
@@ -23,11 +23,6 @@ use std::{
 };
 
 const LOGGER: &str = "storage::journal::handle";
-
-/// The size of a commit with one entry.
-fn commit_bytes(payload_bytes: usize) -> usize {
-    block_align(COMMIT_HEADER_BYTES + ENTRY_HEADER_BYTES + payload_bytes)
-}
 
 /// A handle to one shard's journal. Cheap to clone.
 pub struct Journal<D: Disk> {
@@ -207,29 +202,6 @@ impl<D: Disk> Journal<D> {
         let commit = open.seq;
         inner.writer_signal.set();
         Ok(AddedEntry { commit, location })
-    }
-
-    /// Starts to prepare a file for entries with these payload sizes, if one exceeds a regular file.
-    pub(crate) fn expect_entries(&self, payload_bytes: impl Iterator<Item = usize> + Clone) {
-        let oversized = self.payload_bytes_max() + 1..=self.oversized_payload_bytes_max();
-        if payload_bytes.clone().any(|bytes| oversized.contains(&(bytes as u64))) {
-            // The open commit is not part of the current file's tail yet.
-            let state = &mut *self.inner.state.borrow_mut();
-            self.inner.seal(state);
-            state.ring.await_oversized(payload_bytes.map(commit_bytes).sum());
-            self.inner.maintainer_signal.set();
-        }
-    }
-
-    /// Whether a file has room for an oversized payload.
-    pub(crate) fn has_room(&self, payload_bytes: usize) -> bool {
-        self.inner.state.borrow().ring.has_room(commit_bytes(payload_bytes))
-    }
-
-    /// Whether the file for [expected entries](Self::expect_entries) is still being prepared. `FileReady`
-    /// reports the end of the attempt, also if it has failed.
-    pub(crate) fn is_preparing_oversized(&self) -> bool {
-        self.inner.state.borrow().ring.awaiting_bytes > 0
     }
 
     /// The largest payload of an entry. Above [`Journal::payload_bytes_max`], an entry is rejected with

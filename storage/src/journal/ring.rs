@@ -81,8 +81,6 @@ pub(super) struct Ring<F> {
     is_starved: bool,
     /// The size of a rejected commit that does not fit in a regular file.
     oversized_commit_bytes: Option<u64>,
-    /// The total size of the entries that wait for an oversized file.
-    pub awaiting_bytes: usize,
     /// Whether a task ran out of disk space. Growth, and recycling that needs space, are paused until a file
     /// is recycled or [`Ring::retry`] is called.
     is_out_of_space: bool,
@@ -109,7 +107,6 @@ impl<F> Ring<F> {
             next_file_seq,
             is_starved: false,
             oversized_commit_bytes: None,
-            awaiting_bytes: 0,
             is_out_of_space: false,
             is_out_of_space_logged: false,
         }
@@ -146,22 +143,6 @@ impl<F> Ring<F> {
     /// Requests a file large enough for a commit of `bytes`.
     pub(crate) fn request_oversized(&mut self, bytes: usize) {
         self.oversized_commit_bytes = self.oversized_commit_bytes.max(Some(block_align(bytes) as u64));
-    }
-
-    /// Whether the current file or a ready one can take `bytes` of commits.
-    pub(crate) fn has_room(&self, bytes: usize) -> bool {
-        let current = self.used.back().filter(|_| self.has_current);
-        current.is_some_and(|used| used.file.bytes - used.tail >= bytes as u64)
-            || self.find_ready_file(bytes as u64).is_some()
-    }
-
-    /// Requests a file for `bytes` more of waiting entries, unless they fit already.
-    pub(crate) fn await_oversized(&mut self, bytes: usize) {
-        let total = block_align(self.awaiting_bytes + bytes);
-        if !self.has_room(total) {
-            self.awaiting_bytes = total;
-            self.request_oversized(total);
-        }
     }
 
     /// Handles a lack of space for an oversized file. The original file stays ready, so that other entries

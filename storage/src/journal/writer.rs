@@ -197,9 +197,6 @@ pub(super) async fn maintenance_loop<D: Disk>(inner: &Rc<Inner<D>>) -> Result<()
         }
         let task = inner.state.borrow_mut().ring.next_task(&inner.config);
         let Some(task) = task else {
-            if std::mem::take(&mut inner.state.borrow_mut().ring.awaiting_bytes) > 0 {
-                inner.notify(JournalEvent::FileReady);
-            }
             inner.maintainer_signal.wait().await;
             continue;
         };

@@ -111,6 +111,15 @@ impl From<JournalError> for AppendError {
 }
 
 impl AppendError {
+    /// Whether the store is making room for the batch, so that a retry can succeed soon.
+    pub fn is_premature(&self) -> bool {
+        matches!(
+            self,
+            Self::SegmentNotReady { .. }
+                | Self::NotWritable(StorageError::Journal(crate::JournalError::Full))
+        )
+    }
+
     pub fn code(&self) -> ErrorCode {
         match self {
             Self::Deleted => ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,

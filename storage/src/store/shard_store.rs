@@ -452,10 +452,10 @@ impl<D: Disk> ShardStore<D> {
         self.shared.has_capacity()
     }
 
-    /// Announces the sizes of a request's batches. If one exceeds a journal file, the store has no capacity
-    /// until it has created a larger file.
-    pub fn expect_batches(&self, sizes: impl Iterator<Item = usize> + Clone) {
-        self.shared.journal.expect_entries(sizes);
+    /// The largest batch that fits in a regular journal file. The append of a larger one may be
+    /// [premature](crate::AppendError::is_premature).
+    pub fn journaled_batch_bytes_max(&self) -> u64 {
+        self.shared.journal.payload_bytes_max()
     }
 
     /// Waits until there is capacity, or until the store rejects all appends, in which case waiting would not

@@ -372,7 +372,6 @@ impl<D: Disk> Shared<D> {
         let utilization = self.utilization_at(&pressure);
         utilization < 1.0
             && !self.space.blocks_appends()
-            && !self.journal.is_preparing_oversized()
             && waiting <= self.config.cache_bytes / 4
             && (self.throttle.admits(utilization) || !self.needs_flush())
     }

@@ -1,11 +1,13 @@
 //! The appends of one produce request on the owning shard: validation, offset assignment, the journal write
 //! and the wait for acknowledgement.
 
+use std::cell::Cell;
 use std::future::Future;
 use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures::future::Either;
 use protocol::ErrorCode;
 use protocol::compression::{Compression, DecompressionLimit};
 use protocol::records::{self, BatchError, BatchView, Origin, ValidatedBatch, ValidationLimits};
@@ -16,7 +18,9 @@ use storage::{AppendContext, LeaderEpoch, LogConfig, TopicIdPartition, WallClock
 use crate::data::append_queue::AppendQueue;
 use crate::data::host::AppendHost;
 use crate::data::leader_log::{AckError, Appended, LeaderLog, PendingAcks};
+use crate::data::oversized;
 use crate::rejections::AppendFailure;
+use crate::replication::LeaderAppendError;
 
 /// The maximum decompressed size of one batch, in bytes.
 pub const DECOMPRESSED_BATCH_BYTES_MAX: usize = 128 << 20;
@@ -92,9 +96,11 @@ pub fn append_all<H: AppendHost>(
     appends: Few<PartitionAppend>,
     options: AppendOptions,
 ) -> impl Future<Output = Few<AppendResult>> + use<H> {
-    host.store().expect_batches(appends.iter().map(|append| append.records.len()));
     // The batches are appended even if the future is dropped.
-    let queued = AppendQueue::call(host, move |host| append_now(host, &appends, options));
+    let queued = AppendQueue::call(host, move |host| match oversized::may_wait(&**host, &appends) {
+        false => Either::Left(append_now(host, &appends, options)),
+        true => Either::Right(oversized::append(host, appends, options)),
+    });
     async move { queued.await.await }
 }
 
@@ -104,11 +110,21 @@ pub fn append_now<H: AppendHost>(
     appends: &[PartitionAppend],
     options: AppendOptions,
 ) -> impl Future<Output = Few<AppendResult>> + use<H> {
+    try_append(host, appends, options, &Cell::default())
+}
+
+/// Like `append_now`. Sets `is_premature` if the store has rejected a batch only until it has made room.
+pub(super) fn try_append<H: AppendHost>(
+    host: &Rc<H>,
+    appends: &[PartitionAppend],
+    options: AppendOptions,
+    is_premature: &Cell<bool>,
+) -> impl Future<Output = Few<AppendResult>> + use<H> {
     let now_ms = host.wall_clock_ms();
     let mut results = Few::with_capacity(appends.len());
     let mut pending = PendingAcks::new();
     for append in appends {
-        let stage = || append_one(host, append, options, now_ms);
+        let stage = || append_one(host, append, options, now_ms, is_premature);
         match host.append_rejections().guard(append.id, &append.records, || host.now_ms(), stage) {
             Ok(appended) => {
                 let outcome = appended.outcome;
@@ -161,6 +177,7 @@ fn append_one<H: AppendHost>(
     append: &PartitionAppend,
     options: AppendOptions,
     now_ms: WallClockMs,
+    is_premature: &Cell<bool>,
 ) -> Result<Appended<H::Disk>, AppendFailure> {
     let log =
         host.store().partition(&append.id).ok_or(AppendFailure::new(ErrorCode::NOT_LEADER_OR_FOLLOWER))?;
@@ -181,7 +198,10 @@ fn append_one<H: AppendHost>(
             transaction_version: options.transaction_version,
         };
         let appended = log.append(host, batch, validated, context, options.acks_all);
-        appended.map_err(|error| AppendFailure::with_message(error.code(), error))
+        appended.map_err(|error| {
+            is_premature.set(matches!(&error, LeaderAppendError::Log(error) if error.is_premature()));
+            AppendFailure::with_message(error.code(), error)
+        })
     };
     match target_codec(config.compression, validated.compression) {
         None => append_validated(&append.records, &validated),

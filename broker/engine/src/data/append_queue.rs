@@ -1,6 +1,5 @@
 //! Queues appends while the store has no capacity: its cache of unflushed data or its journal is nearly full,
-//! the flusher throttles appends, or the store must first measure or release disk space, or create a journal
-//! file for a very large batch.
+//! the flusher throttles appends, or the store must first measure or release disk space.
 //!
 //! A producer's batches must not be reordered, so once one append is queued, all later appends of the shard
 //! queue behind it. The queue needs no limit of its own: each batch is charged to the request budget of the
@@ -15,17 +14,19 @@ use futures::future::Either;
 use tokio::sync::oneshot;
 
 use super::host::AppendHost;
+use super::oversized::WaitingBatches;
 
 type Job<H> = Box<dyn FnOnce(&Rc<H>)>;
 
 /// The FIFO queue of one shard's append jobs.
 pub struct AppendQueue<H> {
     jobs: RefCell<VecDeque<Job<H>>>,
+    pub(super) oversized: WaitingBatches,
 }
 
 impl<H> Default for AppendQueue<H> {
     fn default() -> Self {
-        AppendQueue { jobs: RefCell::default() }
+        AppendQueue { jobs: RefCell::default(), oversized: WaitingBatches::default() }
     }
 }
 

@@ -4,6 +4,7 @@
 //! - [`partitions`]: resolves the partitions of a request to their owning shards;
 //! - `leader_log`: appends to a log that this broker leads, and waits for acknowledgement;
 //! - [`append`]: the appends of one produce request; [`append_queue`]: appends that wait for capacity;
+//! - `oversized`: retries of batches that exceed a journal file;
 //! - [`copy`]: batches mirrored from another cluster, which keep their offsets;
 //! - [`read`]: the reads of one fetch request, and the wait for data; [`sessions`]: fetch sessions (KIP-227);
 //! - [`conversion`]: conversion from and to the message formats before Kafka 0.11.
@@ -18,6 +19,7 @@ pub mod conversion;
 pub mod copy;
 pub mod host;
 pub(crate) mod leader_log;
+mod oversized;
 pub mod partitions;
 pub mod read;
 pub mod sessions;

@@ -51,7 +51,6 @@ fn append_one<H: TransactionHost>(
     let Some((producer, sequence)) = header else {
         return Either::Left(append::append_all(host, Few::one(append), options));
     };
-    host.store().expect_batches(std::iter::once(append.records.len()));
     let request = AdmissionRequest {
         transactional_id: client.transactional_id.clone(),
         producer,

@@ -326,10 +326,9 @@ impl<D: Disk> LogInner<D> {
         };
         let can_bypass = entry.kind == EntryKind::Batch && !state.has_gaps && !state.config.cleanup_compact;
         let (size, limit_bytes) = (bytes.len(), shared.journal.oversized_payload_bytes_max());
-        let fits_journal = || !needs_segment || size as u64 <= limit_bytes && shared.journal.has_room(size);
         let added = match &large {
             Some(large) => large.added,
-            None if can_bypass && !fits_journal() => return Err(self.reject_and_prepare(state, next)),
+            None if needs_segment && can_bypass => return Err(self.reject_and_prepare(state, next)),
             None if size as u64 > limit_bytes => {
                 return Err(AppendError::LargerThanJournal { size, limit_bytes });
             }

@@ -84,21 +84,29 @@ fn a_batch_does_not_overtake_one_rejected_with_not_enough_replicas() {
 }
 
 #[test]
-fn batches_that_exceed_a_journal_file_wait_for_a_larger_one() {
-    let mut cluster = Cluster::new(1, "1");
-    cluster.settle();
-    let (host, id) = (Rc::clone(&cluster.nodes[0].process.as_ref().unwrap().host), cluster.id(0));
-    host.store.update_config(id.topic_id, &Rc::new(LogConfig::default()));
-    let produce = |sequence| {
-        let records = batch(7, sequence, 200_000).into();
-        let append = PartitionAppend { id, leader_epoch: LeaderEpoch(0), records, validation: None };
-        let options =
-            AppendOptions { wait_until_durable: false, ..AppendOptions::replicated(Duration::from_secs(30)) };
-        append_all(&host, protocol::wire::Few::one(append), options)
-    };
-    let pipelined = [0, 1].map(produce);
-    cluster.settle();
-    let offsets =
-        pipelined.map(|results| results.now_or_never().unwrap()[0].clone().map(|it| it.base_offset));
-    assert_eq!(offsets, [Ok(0), Ok(1)]);
+fn pipelined_batches_that_exceed_a_journal_file_need_no_retry_and_keep_their_order() {
+    for cleanup_compact in [false, true] {
+        let mut cluster = Cluster::new(1, "1");
+        cluster.settle();
+        let (host, id) = (Rc::clone(&cluster.nodes[0].process.as_ref().unwrap().host), cluster.id(0));
+        host.store
+            .update_config(id.topic_id, &Rc::new(LogConfig { cleanup_compact, ..LogConfig::default() }));
+        let produce = |value_bytes| {
+            let mut builder = BatchBuilder::new(BatchOptions::default());
+            builder.append(NOW_MS, Some(b"key"), Some(&vec![1; value_bytes]), &[]);
+            let records = builder.build().unwrap().to_vec().into();
+            let append = PartitionAppend { id, leader_epoch: LeaderEpoch(0), records, validation: None };
+            let options = AppendOptions::replicated(Duration::from_secs(30));
+            let options = AppendOptions { wait_until_durable: false, acks_all: false, ..options };
+            append_all(&host, protocol::wire::Few::one(append), options)
+        };
+        let pipelined = [300_000, 10, 300_000, 300_000, 10].map(produce);
+        for _ in 0..20 {
+            cluster.advance_time(5);
+            cluster.settle();
+        }
+        let offsets =
+            pipelined.map(|results| results.now_or_never().unwrap()[0].clone().map(|it| it.base_offset));
+        assert_eq!(offsets, [0, 1, 2, 3, 4].map(Ok));
+    }
 }
