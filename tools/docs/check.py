@@ -10,7 +10,7 @@ from pathlib import Path
 
 import commands
 import walk
-from pages import CODE_SPAN, Outcome, Page
+from pages import CODE_SPAN, FENCE, Outcome, Page
 from programs import REPO, output, run, set_up
 
 from broker import Report
@@ -18,6 +18,9 @@ from broker import Report
 # Code outside `promql` blocks is a query if it applies a function, a selector or an operator to a metric.
 METRIC = r"(?:(?:broker|kafka|process)_\w+|up)\b"
 QUERY = re.compile(rf'\({METRIC}|\b{METRIC}(\[|\{{\w+[=!]~?"| ([<>/*+-]|[=!<>]=) )')
+LANGUAGES = {"", "java", "json", "promql", "properties", "sh", "text", "toml", "yaml"}
+# A client's metric, a kind of health problem, and a crate.
+NOT_METRICS = {"kafka_client_producer_record_send_total", "broker_down", "broker_engine"}
 CONCURRENT_PAGES = 3
 SOURCE_REFERENCE = re.compile(r'(?:"([^"\n]+)" (?:in|of) )?(?<![\w/])(docs/[\w/-]+\.md)(?:#([\w-]+))?')
 
@@ -58,6 +61,20 @@ def queries(page: Page) -> Iterator[Outcome]:
     return (validate([query]) if has_error else Outcome(query) for query in found)
 
 
+def metric_names(page: Page) -> Iterator[Outcome]:
+    """Words that look like our metrics must be metrics or settings. The changelog also names those of old releases."""
+    if page.path.parent.name == "reference" or page.path.name == "changelog.md":
+        return
+    known = {name for file in ("metrics.md", "settings.md") for name in re.findall(r"`(\w+)`", (REPO / "docs/reference" / file).read_text())}
+    for name in sorted(set(re.findall(r"(?<![\w:/^.])(?:broker|kafka)_\w*[a-z]\b(?![.*:])", page.text)) - NOT_METRICS):
+        yield Outcome(name, "" if known & {name, re.sub("_(sum|count)$", "", name)} else "no such metric or setting")
+
+
+def languages(page: Page) -> Iterator[Outcome]:
+    """A shell example with another tag would not be executed."""
+    return (Outcome(language, "" if language in LANGUAGES else "unknown language") for language, _ in FENCE.findall(page.text))
+
+
 def toml_examples(page: Page) -> Iterator[Outcome]:
     for block in page.blocks("toml"):
         if re.search(r"(?m)^bootstrap_server =", block):
@@ -81,7 +98,7 @@ def main() -> int:
     pages = [Page(path) for path in [REPO / "README.md", *sorted(REPO.glob("docs/**/*.md"))]]
     report = Report("manual")
     record(report, "references in the sources", source_references())
-    checks = {"links": links, "queries": queries, "TOML examples": toml_examples, "commands parsed": commands.parsed}
+    checks = {"links": links, "code blocks": languages, "queries": queries, "metric names": metric_names, "TOML examples": toml_examples, "commands parsed": commands.parsed}
     for what, check in checks.items():
         record(report, what, ((page.path, outcome) for page in pages for outcome in check(page)))
     with ThreadPoolExecutor(CONCURRENT_PAGES) as pool:

@@ -5,7 +5,7 @@ import shlex
 from collections.abc import Iterator
 from pathlib import Path
 
-from pages import Outcome, Page
+from pages import CODE_SPAN, Outcome, Page
 from programs import PROGRAMS, run
 
 PLACEHOLDERS = {"PARTITION": "0", "START_OFFSET": "0"}
@@ -46,9 +46,16 @@ def own_command(command: list[str]) -> list[str]:
     return shlex.split(match[1]) if match else []
 
 
+def inline_commands(page: Page) -> Iterator[list[str]]:
+    """The code spans that invoke `brokerctl` or `bench`, except those with placeholders."""
+    spans = {span for span in CODE_SPAN.findall(page.prose) if re.fullmatch(r"(brokerctl|bench) [a-z0-9 ,.:/=-]+", span)}
+    # A span may name an option without its value.
+    return (re.sub(r" --[\w-]+$", "", span).split() for span in sorted(spans))
+
+
 def parsed(page: Page) -> Iterator[Outcome]:
     """`--help` comes last, so that subcommands, flags and values are validated first. It does not notice a missing argument."""
-    for line in lines(page):
+    for line in [*lines(page), *inline_commands(page)]:
         for command in filter(None, map(own_command, simple_commands(line))):
             words = [word.replace("$PWD", str(Path.cwd())) for word in command]
             if words[0] == "broker":

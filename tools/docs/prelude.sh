@@ -63,9 +63,9 @@ broker() {
   fi
 }
 # Acts on the broker that $unit names.
-systemctl() { case $1 in restart | stop) "$1" "${unit:-main}" ;; *) return 1 ;; esac; }
-# endless COMMAND...: leaves a command running once it has printed something.
-endless() { "$@" >endless.out 2>&1 & eventually test -s endless.out && kill -0 $! || { cat endless.out; return 1; }; }
+systemctl() { [[ $* =~ ^(restart|stop)\ broker$ ]] && "$1" "${unit:-main}"; }
+# endless PATTERN COMMAND...: leaves a command running once its output matches.
+endless() { "${@:2}" >endless.out 2>&1 & eventually grep -E "$1" endless.out && kill -0 $! || { cat endless.out; return 1; }; }
 bench() {
   case $1 in
     limits) command bench "$@" --limits-seconds 50ms ;;
@@ -78,3 +78,8 @@ kafka_tool() { java -Xmx256m -XX:+UseSerialGC -XX:TieredStopAtLevel=1 -cp "$KAFK
 kafka-configs() { kafka_tool ConfigCommand "$@"; }
 kafka-features() { kafka_tool FeatureCommand "$@"; }
 kafka-reassign-partitions.sh() { kafka_tool reassign.ReassignPartitionsCommand "$@"; }
+
+# end_step STATUS: reports the status of a statement, or that of a command in it which failed before a `;`.
+end_step() { printf '\n@@walk %s\n' $(($1 ? $1 : failure)); failure=0; }
+failure=0
+trap 'failure=$?' ERR

@@ -17,7 +17,6 @@ from broker import environment
 HERE = Path(__file__).parent
 PLANS = tomllib.loads((HERE / "walk.toml").read_text())
 PAGE_SECONDS = 300
-MARK = "@@walk"
 
 
 @dataclass
@@ -27,6 +26,7 @@ class Plan:
     setup: str | None = None
     files: dict[str, str] = field(default_factory=dict)
     before: dict[str, str] = field(default_factory=dict)
+    expect: dict[str, str] = field(default_factory=dict)
     replace: dict[str, str] = field(default_factory=dict)
     elsewhere: dict[str, str] = field(default_factory=dict)
 
@@ -38,6 +38,16 @@ class Plan:
     def runs_here(self, statement: str) -> bool:
         return not any(re.search(pattern, statement) for pattern in [*self.elsewhere, *PLANS["all"]["elsewhere"]])
 
+    def error(self, step: str, status: str, output: str) -> str:
+        if status != "0":
+            return f"exit code {status}: {output.strip()[-2000:]}"
+        missing = [wanted for pattern, wanted in self.expect.items() if re.search(pattern, step) and not re.search(wanted, output, re.MULTILINE)]
+        return f"the output lacks {missing}: {output.strip()[-2000:]}" if missing else ""
+
+    def stale_entries(self, statements: list[str]) -> list[str]:
+        patterns = [*self.before, *self.expect, *self.elsewhere, *map(re.escape, self.replace)]
+        return [pattern for pattern in patterns if not any(re.search(pattern, statement) for statement in statements)]
+
 
 def default_setup(page: Page) -> str:
     creates_orders = re.search(r'topic create orders|"name": "orders"', "".join(page.blocks("sh")))
@@ -45,18 +55,17 @@ def default_setup(page: Page) -> str:
 
 
 def steps_of(page: Page, plan: Plan) -> list[str]:
-    """The page's statements with their preparations. A preparation that matches nothing is a failing step."""
+    """The page's statements with their preparations."""
     steps, pending = [], dict(plan.before)
     for statement in filter(plan.runs_here, page.statements()):
         steps += [pending.pop(pattern) for pattern in list(pending) if re.search(pattern, statement)]
         steps.append(plan.adapt(statement))
-    steps += [f"false # no statement matches {pattern}" for pattern in pending]
     return [default_setup(page) if plan.setup is None else plan.setup or "true", *steps] if steps else []
 
 
 def run_shell(steps: list[str], directory: Path) -> str:
     """Returns the shell's output, in which each step ends with its exit status. Kills whatever it leaves running."""
-    script = "".join(f"{step}\nprintf '\\n{MARK} %s\\n' $?\n" for step in steps)
+    script = "".join(f"{step}\nend_step $?\n" for step in steps)
     (directory / "walk.sh").write_text(f". {HERE}/prelude.sh\n" + script.replace("{directory}", str(directory)))
     with (directory / "walk.out").open("w+", errors="replace") as output:
         shell = subprocess.Popen(["timeout", "--signal=KILL", str(PAGE_SECONDS), "unshare", "--net", "bash", "walk.sh"], cwd=directory, env={**environment(), "HOME": str(directory)},
@@ -73,14 +82,16 @@ def run_shell(steps: list[str], directory: Path) -> str:
 
 def executed(page: Page) -> list[Outcome]:
     plan = Plan(**PLANS.get(str(page.path.relative_to(REPO)), {}))
+    if stale := plan.stale_entries(page.statements()):
+        return [Outcome(pattern, "no statement matches this entry of walk.toml") for pattern in stale]
     if not (steps := steps_of(page, plan)):
         return []
     with tempfile.TemporaryDirectory(dir=".", ignore_cleanup_errors=True) as name:
         directory = Path(name).resolve()
         for language, file in plan.files.items():
             (directory / file).write_text(plan.adapt(page.blocks(language)[0]).replace("{directory}", str(directory)))
-        *ended, rest = re.split(rf"\n{MARK} (\d+)\n", run_shell(steps, directory))
-    errors = [f"exit code {status}: {output.strip()[-2000:]}" if status != "0" else "" for output, status in zip(ended[::2], ended[1::2], strict=True)]
+        *ended, rest = re.split(r"\n@@walk (\d+)\n", run_shell(steps, directory))
+    errors = [plan.error(*result) for result in zip(steps, ended[1::2], ended[::2], strict=False)]
     if len(errors) < len(steps):
         errors.append(f"did not end within the page's {PAGE_SECONDS} s: {rest.strip()[-2000:]}")
     return [Outcome(step, error) for step, error in zip(steps, errors, strict=False)]
