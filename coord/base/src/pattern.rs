@@ -42,7 +42,7 @@ impl NamePattern {
             return Err(PatternError::TooLong);
         }
         let pattern = java_regex::translate(pattern);
-        // `build` reports a syntax error.
+        // Ignore syntax errors here: compiling the pattern below reports them.
         if let Ok(tree) = ParserBuilder::new().nest_limit(MAX_NESTING).build().parse(&pattern) {
             ast::visit(&tree, CaseFolding::default())?;
         }

@@ -3,8 +3,8 @@
 //!
 //! `retained/<number>.data` is a [journal](crate::journal) file. `spans/<number>.index` is created before it
 //! and deleted after it. They have separate directories, so that the loss of either is detected, and
-//! [markers](super::markers) reveal the loss of both. An empty `spans/unverified` means that segments may have
-//! holes which no index describes, until a scrub has read them all.
+//! [markers](super::markers) reveal the loss of both. An empty `spans/unverified` means that segments may
+//! have holes which no index describes, until a scrub has read them all.
 //!
 //! ```text
 //! header

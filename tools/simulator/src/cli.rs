@@ -190,8 +190,8 @@ pub fn main() -> ExitCode {
     }
 }
 
-/// Prints the result of a run. Without a full trace, a failed run is repeated with tracing, to show the events
-/// that led to the violation.
+/// Prints the result of a run. Without a full trace, a failed run is repeated with tracing, to show the
+/// events that led to the violation.
 fn print_report(arguments: &Arguments, report: &Report) {
     println!("seed {}: hash {:016x}, {:.1} s", report.seed, report.hash, report.simulated_us as f64 / 1e6);
     if arguments.prints_full_trace() {

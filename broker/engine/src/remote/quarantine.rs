@@ -2,9 +2,9 @@
 //!
 //! Most are left over from failed uploads, but after a catalog rollback they may hold the only copy of their
 //! records. A marker therefore records when each object was first seen. The object is deleted only after
-//! `remote_quarantine_ms`, and only if the partition has no known damage. A chunk is also kept while it extends
-//! past the manifest's end, or corruption hides its offsets. Unknown generations and topics are reported but
-//! never deleted.
+//! `remote_quarantine_ms`, and only if the partition has no known damage. A chunk is also kept while it
+//! extends past the manifest's end, or corruption hides its offsets. Unknown generations and topics are
+//! reported but never deleted.
 
 use std::collections::{BTreeMap, BTreeSet};
 

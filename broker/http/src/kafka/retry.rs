@@ -1,4 +1,5 @@
-//! Retries of the console's requests to one partition, which wait out transient errors as a Kafka client does.
+//! Retries of the console's requests to one partition, which wait out transient errors as a Kafka client
+//! does.
 
 use std::sync::{Mutex, MutexGuard};
 use std::time::{Duration, Instant};

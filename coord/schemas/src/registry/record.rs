@@ -1,4 +1,5 @@
-//! The records of the registry's log: Confluent's JSON, and our key types from MAX_ID to SKIPPED.
+//! The records of the registry's log: Confluent's JSON format, plus this broker's key types MAX_ID, IMPORTED,
+//! RESTORED and SKIPPED.
 //!
 //! | keytype | other fields of the key | value |
 //! |---|---|---|

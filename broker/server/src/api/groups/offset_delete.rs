@@ -25,7 +25,7 @@ pub(crate) async fn handle(call: Call) -> HandlerResult {
     let authorize_read = |topic: &str| call.authorize(Operation::Read, ResourceType::Topic, topic);
     let (accepted, rejected) = split(&call.shard.image(), &request, authorize_read);
     if accepted.topics.is_empty() && !rejected.is_empty() {
-        // As in Kafka, the coordinator is not called in this case.
+        // Unlike Kafka, skip the coordinator if every partition was rejected.
         return call.respond(&OffsetDeleteResponse { topics: rejected, ..Default::default() });
     }
     let delete = coordinate::submit::<GroupCoordinator, _>(

@@ -215,7 +215,7 @@ impl Driver {
                     max: limits.frame_bytes_max,
                     setting: "socket.request.max.bytes",
                 },
-                // Raw SASL messages have no request header, and GSSAPI sends an empty one.
+                // Raw SASL messages have no request header, and a GSSAPI token can be empty.
                 false => FrameLengths {
                     min: 0,
                     max: limits.sasl_frame_bytes_max,

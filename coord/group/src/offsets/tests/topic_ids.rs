@@ -84,7 +84,7 @@ fn missing_topic_ids_are_backfilled_without_other_changes() {
 }
 
 #[test]
-fn the_scan_does_not_supersede_an_open_transaction() {
+fn backfilling_topic_ids_does_not_override_a_pending_transactional_offset() {
     let mut first = Harness::new();
     first.commit(&Commit::default());
     first.commit_in_transaction(7, &Commit { offset: 50, ..Commit::default() });
