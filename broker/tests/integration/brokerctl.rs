@@ -402,3 +402,14 @@ fn a_transaction_that_acls_hide_is_aborted_only_by_force() {
         assert_eq!(json(&broker, "txn abort live 0 0 --execute --force")["aborted"], true);
     }
 }
+
+#[test]
+fn an_idle_consumer_stops_and_headers_print_as_in_kafka() {
+    let broker = RunningBroker::start(&[]);
+    brokerctl(&broker, "produce t --header-separator ;", "a=1,b=2;x\n;y\n");
+    assert_eq!(brokerctl(&broker, "consume t --format %j;", ""), "a:1,b:2;NO_HEADERS;");
+    for group in ["", " --group g"] {
+        let line = format!("consume t --follow --from latest --idle-timeout-ms 1{group}");
+        assert_eq!(brokerctl(&broker, &line, ""), "");
+    }
+}

@@ -15,6 +15,7 @@ Format specifiers:
   %k key        %K key length in bytes (-1 for null)
   %s value      %S value length in bytes (-1 for null)    %R value length as 4 big-endian bytes
   %h headers as name=value,…   %H{name} value of one header    %% percent sign
+  %j headers as name:value,… or NO_HEADERS, as in Kafka's console consumer
   \\n \\r \\t \\0 \\\\ \\xHH escapes as in C
 %k and %s are decoded according to --key-type and --value-type; --null sets the text for null.
 On a terminal, control characters other than tab and newline are escaped. Files and pipes get them unchanged.";
@@ -34,6 +35,7 @@ enum Token {
     ValueLength,
     BinaryValueLength,
     Headers,
+    JavaHeaders,
     Header(String),
 }
 
@@ -141,14 +143,19 @@ impl Format {
                 Token::Value => out.write_all(&view.escaped_or_null(view.value.as_deref()))?,
                 Token::ValueLength => write!(out, "{}", length(record.value))?,
                 Token::BinaryValueLength => out.write_all(&(length(record.value) as i32).to_be_bytes())?,
-                Token::Headers => {
+                Token::JavaHeaders if record.headers.clone().next().is_none() => {
+                    out.write_all(b"NO_HEADERS")?
+                }
+                Token::Headers | Token::JavaHeaders => {
+                    let (separator, null) =
+                        if *token == Token::Headers { (b"=", &b"NULL"[..]) } else { (b":", view.null) };
                     for (index, header) in record.headers.clone().enumerate() {
                         if index > 0 {
                             out.write_all(b",")?;
                         }
                         out.write_all(&view.escaped(header.key))?;
-                        out.write_all(b"=")?;
-                        out.write_all(&view.escaped(header.value.unwrap_or(b"NULL")))?;
+                        out.write_all(separator)?;
+                        out.write_all(&view.escaped(header.value.unwrap_or(null)))?;
                     }
                 }
                 Token::Header(name) => {
@@ -177,6 +184,7 @@ fn specifier_token(specifier: char) -> Option<Token> {
         'S' => Token::ValueLength,
         'R' => Token::BinaryValueLength,
         'h' => Token::Headers,
+        'j' => Token::JavaHeaders,
         _ => return None,
     })
 }

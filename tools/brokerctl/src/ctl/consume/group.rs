@@ -78,7 +78,7 @@ impl Session<'_> {
                     }
                 }
             }
-            if self.is_finished() {
+            if self.is_finished() || self.reader.is_idle(self.args.idle_timeout_ms) {
                 return Ok(());
             }
             if self.reader.consumer.assignment().is_empty() {

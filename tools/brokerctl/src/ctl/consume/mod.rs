@@ -83,6 +83,9 @@ pub(crate) struct ConsumeArgs {
     /// Keep waiting for new records instead of stopping at the end
     #[arg(long, short)]
     follow: bool,
+    /// With --follow, stop when no record has arrived for this many milliseconds
+    #[arg(long, value_name = "MS", requires = "follow", conflicts_with = "share")]
+    idle_timeout_ms: Option<u64>,
     /// Output format of each record (see the format specifiers below)
     #[arg(long, value_parser = Format::parse, default_value = "%s\\n")]
     format: Format,
@@ -168,7 +171,7 @@ fn read(
         partitions.extend(select_partitions(topic, &args.partition)?);
     }
     partitions.into_iter().for_each(|partition| reader.consumer.assign(partition, None));
-    while !reader.consumer.is_finished() {
+    while !reader.consumer.is_finished() && !reader.is_idle(args.idle_timeout_ms) {
         reader.poll(client, out)?;
         if !args.follow {
             reader.update_progress();

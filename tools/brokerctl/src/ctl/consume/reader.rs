@@ -1,6 +1,7 @@
 //! Prints consumer events: records to standard output, notices and progress to standard error.
 
 use std::io::{IsTerminal, Write, stdout};
+use std::time::{Duration, Instant};
 
 use protocol::client::text::printable;
 
@@ -14,12 +15,23 @@ pub(crate) struct Reader<'a> {
     pub consumer: Consumer,
     printer: Printer<'a>,
     progress: Progress,
+    idle_since: Instant,
 }
 
 impl<'a> Reader<'a> {
     /// Progress is shown only if the records do not go to a terminal.
     pub(crate) fn new(consumer: Consumer, printer: Printer<'a>) -> Reader<'a> {
-        Reader { consumer, printer, progress: Progress::new(!stdout().is_terminal()) }
+        Reader {
+            consumer,
+            printer,
+            progress: Progress::new(!stdout().is_terminal()),
+            idle_since: Instant::now(),
+        }
+    }
+
+    /// Whether no record has arrived for `timeout_ms`.
+    pub(crate) fn is_idle(&self, timeout_ms: Option<u64>) -> bool {
+        timeout_ms.is_some_and(|timeout_ms| self.idle_since.elapsed() >= Duration::from_millis(timeout_ms))
     }
 
     /// Refreshes the metadata. Returns the topics that were recreated.
@@ -33,12 +45,13 @@ impl<'a> Reader<'a> {
 
     /// Polls once, and prints and flushes the records. Returns the topics that were recreated.
     pub(crate) fn poll(&mut self, client: &mut Client, out: &mut dyn Write) -> Result<Vec<String>, CtlError> {
-        let mut recreated = Vec::new();
+        let (mut recreated, mut has_records) = (Vec::new(), false);
         let result = client.poll(&mut self.consumer, |event| {
             match event {
                 ConsumerEvent::Record(partition, record) => {
                     self.printer.print(partition, record, None, out)?;
                     self.progress.add(1, record.size as u64);
+                    has_records = true;
                 }
                 ConsumerEvent::FetchesDone => {
                     out.flush().map_err(CtlError::stdout)?;
@@ -60,6 +73,10 @@ impl<'a> Reader<'a> {
             Ok::<_, CtlError>(())
         });
         result?;
+        // After the flush, because waiting for a slow reader of the output is not idle time.
+        if has_records {
+            self.idle_since = Instant::now();
+        }
         Ok(recreated)
     }
 
