@@ -121,12 +121,12 @@ impl KafkaTranslation {
         );
         let mut ambiguous: Vec<_> =
             overriding.iter().map(|raw| (raw.clone(), mounted_file_reason.clone())).collect();
-        if self.environment.keys().any(|name| is_bitnami_variable(name)) {
+        if let Some(prefixed) = self.environment.keys().filter(|name| is_bitnami_variable(name)).min() {
             let is_risky = |raw: &&RawSetting| {
                 raw.is_plain_variable() && !raw.value.is_empty() && matches(&RISKY_WITHOUT_PREFIX, &raw.name)
             };
             ambiguous.extend(self.settings.values().filter(is_risky).map(|raw| {
-                let reason = format!("bitnami/kafka ignores it, but other images apply it; remove it, or rename it to KAFKA_CFG_{}", raw.original_name);
+                let reason = format!("bitnami/kafka ignores it, but other images apply it; remove it, or rename it to KAFKA_CFG_{}. If the variables are not for bitnami/kafka, remove CFG_ from {prefixed} and any others", raw.original_name);
                 (raw.clone(), reason)
             }));
         }

@@ -117,6 +117,11 @@ impl KafkaTranslation {
         self.warnings.extend(
             outcomes.into_iter().filter_map(Result::err).map(|error| format!("{error}; it is ignored")),
         );
+        // Debezium's image reads it, but the name is too general to change the id of an existing node.
+        let has_id = self.value("node_id").or(self.value("broker_id")).is_some();
+        if is_full_config && !has_id && self.environment.contains_key("NODE_ID") {
+            self.warnings.push("NODE_ID is ignored; on a new node, rename it to KAFKA_NODE_ID".to_owned());
+        }
         for (command, variable) in
             [("HOSTNAME", "ADVERTISED_LISTENERS"), ("PORT", "ADVERTISED_LISTENERS"), ("RACK", "BROKER_RACK")]
         {

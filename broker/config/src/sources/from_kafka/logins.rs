@@ -285,7 +285,8 @@ impl KafkaTranslation {
         let reject = |reason: String| {
             rejected(&RawSetting::new(&origin, &format!("the JAAS file {path}"), ""), &reason)
         };
-        let bytes = std::fs::read(path).map_err(|error| reject(error.to_string()))?;
+        let remedy = "mount a readable file there, or remove -Djava.security.auth.login.config if variables define the users";
+        let bytes = std::fs::read(path).map_err(|error| reject(format!("{error}; {remedy}")))?;
         let mut sections =
             jaas::parse_file(&properties::decode(&bytes)).map_err(|error| reject(error.to_string()))?;
         sections.retain(|name, _| name.ends_with("KafkaServer"));

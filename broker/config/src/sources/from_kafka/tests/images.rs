@@ -62,3 +62,14 @@ fn surplus_fields_of_an_initial_topic_are_ignored() {
     let loaded = from_variables("KAFKA_BROKER_ID=1\nKAFKA_CREATE_TOPICS=tasks:3:1:delete:500").unwrap();
     assert_eq!(loaded.merged.config.create_topics.0[0].to_string(), "tasks:3:1:delete");
 }
+
+#[test]
+fn variables_of_another_image_get_a_remedy() {
+    let stray = "KAFKA_NODE_ID=1\nKAFKA_SUPER_USERS=User:a\nKAFKA_CFG_NUM_PARTITIONS=3";
+    assert!(error_text(from_variables(stray)).contains("remove CFG_ from KAFKA_CFG_NUM_PARTITIONS"));
+    let jaas =
+        "KAFKA_CFG_LISTENERS=SASL_PLAINTEXT://:1\nKAFKA_OPTS=-Djava.security.auth.login.config=/missing";
+    assert!(error_text(from_variables(jaas)).contains("or remove -Djava.security.auth.login.config"));
+    let debezium = from_variables("NODE_ID=1\nKAFKA_LISTENERS=PLAINTEXT://:1").unwrap();
+    assert!(notes(&debezium).contains("rename it to KAFKA_NODE_ID"));
+}
