@@ -100,3 +100,21 @@ export function ask({ title, fields = [], action, isDangerous = false, act }) {
 export function field(title, control, kind) {
   return h("label", { class: kind }, title, control);
 }
+
+/**
+ * Fields that a phone shows only on request. Their button counts the active ones, because they still apply while they are hidden.
+ * @param {() => unknown[]} values returns one value per filter, which is truthy if the filter is active
+ * @param {...Element} fields
+ */
+export function filters(values, ...fields) {
+  const toggle = h("button", { class: "toggle", type: "button", "aria-expanded": "false", onclick: () => {
+    toggle.setAttribute("aria-expanded", String(toggle.getAttribute("aria-expanded") === "false"));
+    label();
+  } });
+  const label = () => {
+    const active = toggle.getAttribute("aria-expanded") === "false" && values().filter(Boolean).length;
+    toggle.textContent = active ? `Filters (${active})` : "Filters";
+  };
+  label();
+  return [toggle, h("div", { class: "filters" }, fields)];
+}

@@ -48,7 +48,8 @@ export function duration(ms) {
 export function pretty(text) {
   JSON.parse(text);
   let depth = 0;
-  const line = () => `\n${"  ".repeat(depth)}`;
+  // Without a limit, the output would grow with the square of the depth.
+  const line = () => `\n${"  ".repeat(Math.min(depth, 32))}`;
   return text.replace(/"(?:[^"\\]|\\.)*"|[{[]\s*[}\]]|[{}[\],:]|\s+/g, (token) => {
     if (/^\s/.test(token)) return "";
     if (token === "{" || token === "[") return (depth += 1, token + line());

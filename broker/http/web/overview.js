@@ -71,7 +71,7 @@ function health(cluster) {
   const found = [
     ...problems(cluster),
     cluster.problems.some(({ kind }) => kind === "no_controller") ? h("span", { class: "badge bad" }, "no active controller") : null,
-    cluster.brokers.some((broker) => !broker.is_up) ? h("span", { class: "badge bad" }, "broker down") : null,
+    ...cluster.brokers.filter((broker) => !broker.is_up).map((broker) => h("span", { class: "badge bad" }, `broker ${broker.id} down`)),
   ].filter(Boolean);
   return [
     found.length ? h("p", null, found.flatMap((one) => [one, " "]), h("a", { href: link(["topics"], { problems: true, internal: true }) }, "Show affected topics"))
@@ -81,10 +81,11 @@ function health(cluster) {
 }
 
 function figures(cluster) {
+  const [up, all] = [cluster.brokers.filter((broker) => broker.is_up).length, cluster.brokers.length];
   return facts([
     ["Topics", h("a", { href: link(["topics"]) }, number(cluster.topics))],
     ["Partitions", number(cluster.partitions)],
-    ["Brokers", number(cluster.brokers.length)],
+    up < all ? ["Brokers", `${number(up)} of ${number(all)}`, "bad"] : ["Brokers", number(all)],
     ["Version", cluster.version],
     ["Cluster ID", cluster.cluster_id, "small mono"],
   ]);

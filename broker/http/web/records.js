@@ -1,7 +1,7 @@
 // The records of a topic: read, searched, followed, sent.
 
 import * as api from "./api.js";
-import { ask, field, h, note, seen } from "./dom.js";
+import { ask, field, filters, h, note, seen } from "./dom.js";
 import { bytes, count, number, pretty, time } from "./format.js";
 import { calmly, link, repeat, replace } from "./page.js";
 
@@ -9,7 +9,7 @@ const LIMIT = 50;
 /** More are not kept on the page. */
 const KEPT = 1000;
 const FOLLOW_MS = 1000;
-const FORMS = { text: "Text", json: "JSON", hex: "Hex" };
+const FORMS = { json: "Text or JSON", text: "Raw text", hex: "Hex" };
 const OUTCOMES = {
   committed: "Its transaction is committed.",
   aborted: "Its transaction was aborted, so read_committed consumers skip it.",
@@ -25,7 +25,7 @@ export async function show({ signal, query }, topic, content) {
     text: query.get("text") ?? "",
     field: query.get("field") ?? "",
   };
-  let form = localStorage.getItem("form") ?? "text";
+  let form = localStorage.getItem("form") ?? "json";
   let search = new AbortController();
   let following = null;
   let after = null;
@@ -162,7 +162,8 @@ export async function show({ signal, query }, topic, content) {
     type: key === "text" ? "search" : "text", value: wanted[key], placeholder, oninput: calmly((event) => again({ [key]: event.target.value }), 400),
   }), kind);
   content.replaceChildren(
-    h("div", { class: "row" },
+    h("div", { class: "row" }, filters(
+      () => [!isBack(), wanted.partition, wanted.key, wanted.text, wanted.field],
       field("Start from", from), field("Position", at),
       text("Partition", "partition", "all", "few"),
       text("Key contains", "key", "any"),
@@ -172,7 +173,7 @@ export async function show({ signal, query }, topic, content) {
         form = event.target.value;
         localStorage.setItem("form", form);
         redraw();
-      } }, Object.entries(FORMS).map(([value, title]) => h("option", { value, selected: value === form }, title)))),
+      } }, Object.entries(FORMS).map(([value, title]) => h("option", { value, selected: value === form }, title))))),
       follow),
     state,
     h("div", { class: "card" }, h("div", { class: "titles" }, ["Partition : offset, time", "Key", "Value"].map((title) => h("span", null, title))), list),
@@ -237,16 +238,19 @@ function part(content, form, none, isWhole = false) {
   if (content.bytes === 0) return h("span", { class: "quiet" }, "empty");
   const rest = content.is_cut ? h("span", { class: "quiet" }, " …") : null;
   if (form === "hex" || content.base64 !== undefined) return [hex(raw(content), isWhole), rest];
-  let text = content.text;
-  if (form === "json" && !content.is_cut) {
-    try {
-      text = isWhole ? pretty(text) : text;
-    } catch {
-      // It is no JSON, and shown as it is.
-    }
-  }
+  const text = isWhole && form === "json" && !content.is_cut ? indented(content.text) : content.text;
   const tooLong = text.length > SHOWN ? h("span", { class: "quiet" }, ` … ${bytes(content.bytes)} in total. Download it to see the rest.`) : null;
   return [seen(text.slice(0, SHOWN)), tooLong ?? rest];
+}
+
+/** Text that is not JSON, or is too long to show once it is indented, stays as it is. */
+function indented(text) {
+  try {
+    const result = text.length > SHOWN ? text : pretty(text);
+    return result.length > SHOWN ? text : result;
+  } catch {
+    return text;
+  }
 }
 
 const raw = (content) => (content.base64 === undefined

@@ -1,7 +1,7 @@
 // The list of topics, and new ones.
 
 import * as api from "./api.js";
-import { ask, field, h, name, note, table } from "./dom.js";
+import { ask, field, filters, h, name, note, table } from "./dom.js";
 import { bytes, number } from "./format.js";
 import { calmly, link, pager, problems, replace, silent } from "./page.js";
 
@@ -28,11 +28,11 @@ export async function show({ main, query, signal, isReadOnly, session }) {
       isReadOnly || !session.may_create_topics ? null : h("button", { class: "main", type: "button", onclick: create }, "Create topic")),
     h("div", { class: "row" },
       field("Search", h("input", { type: "search", value: wanted.search, placeholder: "Topic name", oninput: calmly((event) => load({ search: event.target.value })) }), "grow"),
-      field("Sort by", h("select", { onchange: (event) => load({ sort: event.target.value }) },
+      filters(() => [wanted.internal, wanted.problems], field("Sort by", h("select", { onchange: (event) => load({ sort: event.target.value }) },
         h("option", { value: "name", selected: wanted.sort === "name" }, "Name"),
         h("option", { value: "partitions", selected: wanted.sort === "partitions" }, "Partition count"))),
       check("Show internal topics", "internal"),
-      check("Only unhealthy topics", "problems")),
+      check("Only unhealthy topics", "problems"))),
     list);
   await load({ from: wanted.from });
 }
@@ -43,9 +43,14 @@ function rows(items) {
     { title: "State", cell: problems },
     { title: "Partitions", number: true, cell: (topic) => number(topic.partitions) },
     { title: "Replication factor", number: true, cell: (topic) => number(topic.replicas) },
+    { title: "Cleanup policy", cell: (topic) => (topic.cleanup_policy === "" ? "none" : topic.cleanup_policy ?? "–") },
+    { title: "Records", number: true, cell: records },
     { title: "Size", number: true, cell: (topic) => bytes(topic.bytes) },
   ], items, "No topics found.");
 }
+
+/** Compaction leaves gaps between offsets, so the count of a compacted topic is an upper bound. */
+const records = (topic) => `${topic.records && topic.cleanup_policy?.includes("compact") ? "≤ " : ""}${number(topic.records)}`;
 
 function create() {
   ask({

@@ -116,6 +116,8 @@ fn a_topic_is_created_written_read_altered_and_deleted() {
     );
     assert_eq!(get(&broker, "/v1/topics?search=ORD")["items"][0]["name"], "orders");
     assert_eq!(get(&broker, "/v1/topics?search=other")["total"], 0);
+    let listed = |field: &str| get(&broker, "/v1/topics?search=orders")["items"][0][field].clone();
+    assert_eq!((listed("records"), listed("cleanup_policy")), (json!(6), json!("compact")));
     assert_eq!(delete(&broker, "/v1/topics/orders"), 200);
     for (method, path, body) in [
         ("GET", "", ""),
@@ -361,6 +363,7 @@ fn one_node_shows_the_whole_cluster_and_reports_unreachable_brokers() {
     wait_until(|| get(cluster.node(1), "/v1/cluster")["offline"] == 1);
     let topics = get(cluster.node(1), "/v1/topics?problems");
     assert_eq!((&topics["total"], &topics["items"][0]["offline"]), (&json!(1), &json!(1)));
+    assert_eq!(topics["items"][0].get("records"), Some(&Value::Null), "a partition is offline");
     for _ in 0..20 {
         let (status, body) = post(cluster.node(1), "/v1/topics/t/records", &json!({ "value": "no key" }));
         assert_eq!(status, 201, "{body}");

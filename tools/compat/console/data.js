@@ -9,6 +9,8 @@ const TURNED = "pay \u202Eroolf\u202C\u0007 ../..\u200B%2F?#";
 const QUEUE = `queue ${MARKUP}`;
 /** What the console asks for, if it does. */
 const TOKEN = process.env.ADMIN_TOKEN ?? "";
+/** JSON that parsing would change, text that only looks like JSON, and JSON that is too deep to indent. */
+const DOCUMENTS = ['{"b":12345678901234567890,"2":1.0,"1":[1e3,{}],"b":"\\u00e9, \\"<b>\\": {"}', '{"a":1,', "[".repeat(4000) + "]".repeat(4000)];
 const AT_ONCE = 16;
 
 async function send(url, data) {
@@ -45,6 +47,8 @@ async function fill(home, topics, groups) {
   await each(topics, (n) => topic(`load-${n}`, 1));
   await topic("letters", 3);
   await topic("large", 1);
+  await send(`${home}v1/topics`, { name: "documents", partitions: 1, configs: { "cleanup.policy": "compact" } });
+  for (const value of DOCUMENTS) await send(`${home}v1/topics/documents/records`, { key: "k", value });
   await topic(`${"very-long.name_".repeat(16)}end`, 1);
   const records = [
     { key: MARKUP, value: MARKUP, headers: [{ name: MARKUP, value: MARKUP }, { name: "none", value: null }] },
@@ -68,4 +72,4 @@ async function fill(home, topics, groups) {
   await send(`${home}v1/group/configs?id=${encodeURIComponent(QUEUE)}`, { "errors.deadletterqueue.topic.name": "dlq.letters" });
 }
 
-module.exports = { fill, MARKUP, QUEUE, TOKEN, TURNED };
+module.exports = { DOCUMENTS, fill, MARKUP, QUEUE, TOKEN, TURNED };

@@ -4,7 +4,7 @@
 const assert = require("node:assert/strict");
 const path = require("node:path");
 const { chromium } = require("playwright-core");
-const { fill, MARKUP, QUEUE, TOKEN, TURNED } = require("./data.js");
+const { DOCUMENTS, fill, MARKUP, QUEUE, TOKEN, TURNED } = require("./data.js");
 
 const [host, executablePath, folder, otherBroker] = process.argv.slice(2);
 const home = `http://${host}/`;
@@ -69,6 +69,41 @@ const TESTS = {
     await page.waitForURL(/search=load-7/);
     await page.reload();
     await text(page, "load-7");
+  },
+  "the topic list shows record counts and cleanup policies": async (page) => {
+    for (const [topic, policy, records] of [["large", "delete", "1"], ["documents", "compact", "≤ 3"]]) {
+      await go(page, `topics?search=${topic}`);
+      const row = page.locator("tr", { hasText: topic });
+      assert.equal(await row.locator('[data-name="Cleanup policy"]').innerText(), policy);
+      assert.equal(await row.locator("[data-name=Records]").innerText(), records);
+    }
+  },
+  "an opened JSON record is indented, and keeps its numbers, key order and duplicate keys": async (page) => {
+    const opened = async (offset) => {
+      await button(page, `Details of offset ${offset} in partition 0`);
+      return page.locator(".record.open", { hasText: `0 : ${offset}` }).locator("pre.whole").nth(1).textContent();
+    };
+    await go(page, "topics/documents");
+    assert.equal(await opened(0), '{\n  "b": 12345678901234567890,\n  "2": 1.0,\n  "1": [\n    1e3,\n    {}\n  ],\n  "b": "\\u00e9, \\"<b>\\": {"\n}');
+    assert.deepEqual([await opened(1), await opened(2)], DOCUMENTS.slice(1));
+    await page.getByLabel("Format").selectOption("Raw text");
+    assert.equal(await opened(0), DOCUMENTS[0]);
+  },
+  "a phone collapses the filters, and counts the active ones": async (page) => {
+    await go(page, "topics/letters?text=needle");
+    const key = page.getByLabel("Key contains");
+    await key.waitFor();
+    assert.equal(await page.getByRole("button", { name: /^Filters/ }).count(), 0);
+    await page.setViewportSize({ width: 390, height: 844 });
+    await key.waitFor({ state: "hidden" });
+    await button(page, "Filters (1)");
+    await key.fill("order");
+    await page.waitForURL(/key=order/);
+    await page.screenshot({ path: path.join(folder, "filters-phone-light.png") });
+    assert.equal(await page.evaluate(() => document.documentElement.scrollWidth), 390);
+    await button(page, "Filters");
+    await text(page, "Filters (2)");
+    await key.waitFor({ state: "hidden" });
   },
   "a topic is created, changed and deleted": async (page) => {
     await go(page, "topics");
@@ -259,7 +294,7 @@ const TESTS = {
 };
 
 const PAGES = {
-  overview: "", topics: "topics", records: "topics/letters", open: "topics/letters", partitions: "topics/letters/partitions", configs: "topics/letters/configs",
+  overview: "", topics: "topics", records: "topics/letters", open: "topics/documents?from=oldest", partitions: "topics/letters/partitions", configs: "topics/letters/configs",
   queue: `groups?id=${encodeURIComponent(QUEUE)}`,
   groups: "groups", group: `groups?id=${encodeURIComponent(MARKUP)}`, transactions: "transactions", clients: "clients", quorum: "quorum", users: "users", znodes: "znodes",
 };
@@ -310,7 +345,8 @@ async function main() {
       process.kill(Number(otherBroker), "SIGKILL");
       const page = await open(browser, {});
       await go(page, "");
-      await text(page, "broker down");
+      await text(page, "broker 3 down");
+      await text(page, "2 of 3");
       await page.close();
       await pictures(browser, path.join(folder, "down"));
     });

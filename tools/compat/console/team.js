@@ -52,6 +52,8 @@ const STEPS = {
     await screenshot("login");
     await logIn("alice");
     await shows("td:first-child a", ["orders"]);
+    // She lacks DescribeConfigs.
+    await shows('td[data-name="Cleanup policy"]', ["–"]);
     await screenshot("alice-topics");
     assert.equal(await page.getByRole("button", { name: "Create topic" }).count(), 0);
   },
@@ -139,7 +141,8 @@ const STEPS = {
   "an offline partition is shown as such": async () => {
     process.kill(Number(otherBroker), "SIGKILL");
     await go("");
-    await sees("broker down");
+    await sees("broker 3 down");
+    await sees("2 of 3");
     for (const [name, hash] of [["offline", "topics/payroll/partitions"], ["offline-records", "topics/payroll"]]) {
       await go(hash);
       await page.locator("main span.bad").first().waitFor();

@@ -2,9 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use coord::config::{effective_config, topic_config};
 use coord::names;
+use coord::security::{Operation, ResourceType};
 use coord::types::BrokerId;
-use kafka_client::{NewTopic, TopicPartition};
+use kafka_client::{NewTopic, PartitionsByBroker, TopicPartition};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -38,19 +40,40 @@ pub(crate) async fn list(operator: Operator<'_>, request: &Request) -> Result<Re
     let page = page_request.page(topics);
     let active = view.active();
     let replicas = kafka::replicas(page.items.iter().copied(), |broker| active.contains(broker));
-    let sizes = Operator::node(operator.admin).client().partition_sizes(&replicas).await;
+    // Only the topics of this page are queried, with a fixed number of requests per broker.
+    let mut leaders = PartitionsByBroker::default();
+    for topic in &page.items {
+        for (index, partition) in topic.indexed_partitions() {
+            if active.contains(&partition.leader) {
+                leaders.add(partition.leader.0, &topic.name, index.0);
+            }
+        }
+    }
+    let client = Operator::node(operator.admin).client();
+    let (logs, sizes) = futures::join!(client.log_ranges(&leaders), client.partition_sizes(&replicas));
     let mut topic_bytes: BTreeMap<&str, u64> = BTreeMap::new();
     for (partition, bytes) in &sizes.found {
         *topic_bytes.entry(&partition.topic).or_default() += bytes;
     }
-    Ok(Response::json(&page.with_failed_brokers(sizes.failed_brokers()).map(|topic| {
+    let failed: BTreeSet<i32> = logs.failed_brokers().into_iter().chain(sizes.failed_brokers()).collect();
+    Ok(Response::json(&page.with_failed_brokers(failed).map(|topic| {
         let problems = view.problems(topic);
+        // The count is unknown, not lower, while a partition is unavailable.
+        let records = kafka::partition_indexes(topic).try_fold(0_i64, |sum, index| {
+            let log = logs.found.get(&TopicPartition::new(&*topic.name, index))?;
+            Some(sum.saturating_add(log.end - log.start))
+        });
+        let cleanup_policy = topic_config("cleanup.policy")
+            .filter(|_| operator.caller.may(Operation::DescribeConfigs, ResourceType::Topic, &topic.name))
+            .map(|definition| effective_config(definition, &topic.configs, &view.defaults).value);
         json!({
             "name": *topic.name,
             "partitions": topic.partitions.len(),
             "replicas": topic.partitions.first().map_or(0, |partition| partition.replication_factor()),
             "is_internal": topic.is_internal(),
             "bytes": topic_bytes.get(&*topic.name).unwrap_or(&0),
+            "records": records,
+            "cleanup_policy": cleanup_policy,
             "offline": problems.offline,
             "under_replicated": problems.under_replicated,
             "under_min_isr": problems.under_min_isr,
