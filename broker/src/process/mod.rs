@@ -7,6 +7,7 @@
 //! - `plan`, `cores`: how the configuration maps to this machine's cores, memory and file descriptors;
 //! - `io_backend`: selects the event loop and file access; `volume`: scales defaults down to a small volume;
 //! - `data_dirs`: opens the data directories, and records a disk failure;
+//! - `unused_volumes`: detects a container's volume that holds no data directory;
 //! - `disk_watch`: detects a disk that fails or hangs; `sequence`: detects a restore of `shards/` alone;
 //! - `local_cluster`: brokers on one machine that form a cluster automatically;
 //! - `ports`: the table of open ports and their security;
@@ -29,6 +30,7 @@ pub mod server;
 pub mod signals;
 mod summary;
 mod systemd;
+mod unused_volumes;
 mod volume;
 
 pub use self::plan::fit_request_limit;

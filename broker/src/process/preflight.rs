@@ -72,6 +72,7 @@ impl Preflight {
             problems.record(super::sequence::check(&config.data_dir));
         }
         warnings.extend(cluster_id_warning(config));
+        warnings.extend(super::unused_volumes::warnings(config));
         warnings.extend(loopback_warning(config));
         if let Some(file) = config.ready_file.as_ref().filter(|file| !file.starts_with(&config.data_dir)) {
             let directory = Path::new(".").join(file.parent().unwrap_or(file));

@@ -23,6 +23,8 @@ PACKAGING = REPO / "tools/packaging"
 BROKERCTL = os.environ["BROKERCTL_BIN"]
 READY = "Transitioning from RECOVERY to RUNNING"
 SERVER = "--bootstrap-server localhost:9092"
+PRODUCER = f"kafka-console-producer {SERVER} --topic a.b"
+CONSUMER = f"kafka-console-consumer {SERVER} --topic a.b"
 # Commands, and what their output matches.
 TOOLS = [
     (f"kafka-topics {SERVER} --create --if-not-exists --topic a.b --partitions 2 --replication-factor 1 --config retention.ms=9999", r"Created topic a\.b\."),
@@ -36,6 +38,11 @@ TOOLS = [
     ("nc -z localhost 9092", ""),
     ("echo ruok | nc localhost 9092", ""),
     (f"kafka-configs {SERVER} --alter --user ann --add-config 'SCRAM-SHA-512=[password=secret]'", r"Completed updating config for user ann\."),
+    (f"kafka-topics --list {SERVER} '||' exit 1", r"a\.b"),
+    (f"printf 'k:1\\nk:-\\n' | {PRODUCER} --property parse.key=true --property key.separator=: --property null.marker=-", ""),
+    (f"{CONSUMER} --from-beginning --max-messages 2 --property print.key=true --property key.separator=%", "k%1\nk%null"),
+    (f"{CONSUMER} --from-beginning --max-messages 1 --property print.offset=true --property print.headers=true", "Offset:0\tNO_HEADERS\t1"),
+    (f"{CONSUMER} --timeout-ms 1", ""),
     ("kafka-storage random-uuid", r"[\w-]{22}"),
     (r"cd /usr/share/doc/broker; grep -aohE 'docs/[a-z-]+\.md' /usr/bin/broker /usr/bin/brokerctl | xargs ls", "docs/.*"),
     ("ls /usr/lib/*/libgssapi_krb5.so.2 /etc/ssl/certs/ca-certificates.crt", ".*"),
@@ -48,6 +55,11 @@ TOOL_ERRORS = [
     ("kafka-broker-api-versions --bootstrap-server localhost:9", "cannot connect"),
     ("cub kafka-ready -b localhost:9092 2 2", "expected 2 brokers, found 1"),
     ("kafka-storage format --add-scram x", "expected SCRAM-SHA-256"),
+    (f"{PRODUCER} --batch-size 1", "--batch-size is not supported"),
+    (f"{PRODUCER} --producer-property linger.ms=1", "linger.ms is not supported"),
+    (f"echo keyless | {PRODUCER} --property parse.key=true", "missing key separator"),
+    (f"{CONSUMER} --property print.epoch=true", "print.epoch is not supported"),
+    (f"{CONSUMER} --offset 1", "requires --partition"),
     ("kafka-acls.sh --list", "use brokerctl acl"),
 ]
 
@@ -125,6 +137,16 @@ def kafkas_volume() -> None:
     check(broker.shell("brokerctl consume old") == "kept", "a volume at Kafka's path keeps the data")
     broker.wait_until_healthy()
     broker.stop()
+
+
+def ineffective_setups() -> None:
+    broker = start("--volume=/kafka/data")
+    check("the volume at /kafka/data is unused" in broker.logs() and "/var/lib/broker is unused" not in broker.logs(), "an unused volume is reported")
+    broker.stop()
+    add_user = "kafka-configs --zookeeper zk:2181 --alter --user ann --add-config SCRAM-SHA-256=[password=secret]"
+    for command in [add_user.split(), ["sh", "-c", f"{add_user} && echo done"]]:
+        error = error_of(partial(run, "podman", "run", "--rm", IMAGE, *command))
+        check("no broker starts in this container" in error, f"a container without a broker cannot record users: {command[0]}")
 
 
 def earlier_volume() -> None:
@@ -233,7 +255,8 @@ def testcontainers() -> None:
 def main() -> None:
     assert os.getppid() == 1, "start this module with the script `container`"
     os.umask(0o022)
-    cases = {case.__name__: case for case in [small_container, tools, kafkas_volume, earlier_volume, entry_points, secured, documented_compose_file, cluster, testcontainers]}
+    functions = [small_container, tools, kafkas_volume, ineffective_setups, earlier_volume, entry_points, secured, documented_compose_file, cluster, testcontainers]
+    cases = {case.__name__: case for case in functions}
     with api_socket():
         for name in sys.argv[2:] or cases:
             try:

@@ -25,6 +25,8 @@ parse() {
     case $name in
       --version) exec broker --version ;;
       --help | -h) exec sed -n '2,/^[^#]/s/^# //p' "$0" ;;
+      # Health checks in exec form pass `|| exit 1` as arguments. Kafka's tools skip them, and a failure exits with 1 anyway.
+      '||') [[ ${arguments[*]} == 'exit 1' ]] || fail "|| needs a shell; in a health check, use CMD-SHELL"; return ;;
       *) option "$name" ;;
     esac
   done
@@ -44,6 +46,37 @@ connection_option() {
     --zookeeper | -z) unsupported "$1" "use --bootstrap-server" ;;
     *) unsupported "$1" ;;
   esac
+}
+
+# Splits the next argument into `key` and `value`.
+take_property() {
+  take
+  [[ $value == ?*=* ]] || fail "$name requires NAME=VALUE"
+  key=${value%%=*} value=${value#*=}
+}
+
+# Prints `true` if the property is true, and nothing if it is false.
+boolean() {
+  [[ ${value,,} =~ ^(true|false)$ ]] || fail "$key must be true or false"
+  [[ ${value,,} == false ]] || echo true
+}
+
+# Stores a property in the tool's `client` map, if it is one of its `client_settings`.
+take_client_property() {
+  take_property
+  [[ " ${client_settings[*]} " == *" $key "* ]] ||
+    unsupported "the client property $key" "use ${client_settings[*]}, or --command-config for security settings"
+  client[$key]=$value
+}
+
+# brokerctl reads only the connection settings of a file, so the `client_settings` are read here. Properties take precedence.
+take_client_config() {
+  connection_option --command-config
+  [[ -f $value && -r $value ]] || fail "$value is not a readable regular file"
+  for key in "${client_settings[@]}"; do
+    [[ -n ${client[$key]:-} ]] ||
+      client[$key]=$(sed -nE "s/^\s*${key//./\\.}(\s*[=:]|\s)\s*(.*\S)?\s*$/\2/p" <"$value" | tail -n 1)
+  done
 }
 
 # Runs brokerctl, and retries while no broker is reachable (exit code 3).
@@ -92,8 +125,23 @@ check_pending_directory() {
     fail "$pending_directory belongs to another user; run kafka-configs and kafka-storage as the broker's user"
 }
 
+# Whether the container's command only runs tools. An unknown command may start the broker, and so may another container of
+# a Kubernetes pod, which shares /dev/shm and the host name.
+starts_no_broker() {
+  local words commands
+  [[ -z ${KUBERNETES_SERVICE_HOST:-} ]] || return 1
+  (($$ != 1)) || return 0
+  mapfile -d '' words </proc/1/cmdline
+  if ((PPID == 1)) && [[ ${words[0]##*/} =~ ^(tini|catatonit|docker-init|podman-init)$ ]]; then return 0; fi
+  [[ ${words[0]} == *sh && ${words[1]:-} == -*c && ${words[2]:-} == *"$tool"* ]] || return 1
+  commands=${words[2]//$'\\\n'/}
+  ! grep -qvE '^\s*((\S*/)?(kafka-(configs|storage|topics)|cub|echo|set|sleep)(\.sh)?(\s|$)|$)' <<<"${commands//[;&|]/$'\n'}"
+}
+
 # record_credential initial|set: leaves the parsed credential for the next start, in the format of pending_users_file.
 record_credential() {
+  ! starts_no_broker ||
+    fail "no broker starts in this container, so $user would not be created; use kafka-configs --bootstrap-server, or run this in the broker's container before it starts"
   [[ -e $pending_directory ]] || mkdir -m 700 "$pending_directory"
   check_pending_directory
   printf '%s\t%s\t%s\t%s\t%s\n' "$1" "$mechanism" "$iterations" "$user" "$password" >>"$pending_directory/users"
