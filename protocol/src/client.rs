@@ -3,10 +3,12 @@
 //!
 //! - `address`: parsing and formatting broker addresses;
 //! - [`isolation`]: filtering aborted transactions;
+//! - [`lag`]: the definition of a group's lag;
 //! - [`text`]: decoding text files, and escaping names for display.
 
 mod address;
 pub mod isolation;
+pub mod lag;
 pub mod text;
 
 use std::collections::BTreeMap;
@@ -39,6 +41,10 @@ pub const STRAY_PARTITIONS_CONFIG: &str = "broker.stray.partitions";
 /// Like [`PRODUCE_REJECTION_CONFIG`], for the number of tiered replicas on a broker's disks, including those
 /// in `reassigned/`.
 pub const TIERED_REPLICAS_CONFIG: &str = "broker.tiered.replicas";
+
+/// Like [`PRODUCE_REJECTION_CONFIG`], for the reason that share partitions on a broker cannot write their
+/// dead letters. A group resource has it too, for that group's partitions on the responding broker.
+pub const BLOCKED_QUEUE_CONFIG: &str = "broker.blocked.queue";
 
 /// One partition of one topic.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]

@@ -11,7 +11,7 @@ const LIMIT = 50;
 const OFFSETS = 100;
 const PAUSE_MS = 5000;
 /** Between two points of the lag, with room for a slow one. */
-const GAP_MS = 45000;
+const GAP_MS = 100000;
 
 export function show(page) {
   return page.query.has("id") ? group(page, page.query.get("id")) : list(page);
@@ -89,6 +89,7 @@ async function group(page, id) {
         ["Protocol", [found.type, found.assignor ? [", ", name(found.assignor)] : null], "small"], ["Coordinator", `broker ${found.coordinator}`, "small"],
         ...isShare ? queue.facts(found) : [],
       ])),
+      ...isShare ? queue.blocked(found) : [],
       found.history && chart("Lag", found.history, [{ title: "records", of: (point) => point.lag }], short, GAP_MS),
       silent(found.offsets.silent_brokers),
       h("section", { class: "card" }, h("h2", null, "Members"), table([

@@ -5,7 +5,7 @@ import { configTable } from "./configs.js";
 import { ask, h, name, note } from "./dom.js";
 import { link } from "./page.js";
 
-/** @typedef {{ id: string, is_paused: boolean, dead_letter_topic: string | null }} ShareGroup */
+/** @typedef {{ id: string, is_paused: boolean, dead_letter_topic: string | null, blocked: string[] }} ShareGroup */
 /** @typedef {import("./configs.js").Config} Config */
 
 const CONFIGS = ["group", "configs"];
@@ -16,6 +16,11 @@ export function facts({ is_paused, dead_letter_topic: topic }) {
     ["Delivery", is_paused ? h("span", { class: "badge warn" }, "Paused") : "Active", "small"],
     ["Dead-letter topic", topic === null ? "none" : h("a", { href: link(["topics", topic]) }, name(topic)), "small"],
   ];
+}
+
+/** @param {ShareGroup} group */
+export function blocked(group) {
+  return group.blocked.map((cause) => h("p", { class: "card warn", role: "alert" }, "Blocked: ", name(cause)));
 }
 
 /**

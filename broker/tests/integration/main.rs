@@ -22,6 +22,7 @@ mod health;
 mod heartbeats;
 mod identities;
 mod internal_topics;
+mod lag;
 mod large_batches;
 mod leader_epochs;
 mod listener_settings;

@@ -1,5 +1,7 @@
 //! `Group`, which dispatches over the four group types.
 
+use std::collections::BTreeSet;
+
 use protocol::ErrorCode;
 
 use super::classic::ClassicGroup;
@@ -108,6 +110,16 @@ impl Group {
             Group::Consumer(group) => group.is_subscribed_to(topic),
             Group::Share(group) => group.is_subscribed_to(topic),
             Group::Streams(group) => group.is_subscribed_to(topic),
+        }
+    }
+
+    /// The topics that members are known to subscribe to.
+    pub fn subscribed_topics(&self) -> BTreeSet<&str> {
+        match self {
+            Group::Classic(group) => group.known_subscribed_topics().collect(),
+            Group::Consumer(group) => group.subscribed_topics(),
+            Group::Share(group) => group.subscribed_topics().collect(),
+            Group::Streams(group) => group.subscribed_topics().collect(),
         }
     }
 

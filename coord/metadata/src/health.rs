@@ -52,6 +52,8 @@ pub enum ProblemKind {
     CoordinatorUnavailable,
     /// A broker cannot upload, read or delete tiered records.
     TieringFailing,
+    /// A share group cannot write its dead letters, so its partitions stop at their limit of locks.
+    QueueBlocked,
     /// The caller's ACLs hide a part of the cluster's state.
     NotAuthorized,
 }
@@ -92,6 +94,7 @@ impl ProblemKind {
             Self::ProduceRejected => "produce_rejected",
             Self::CoordinatorUnavailable => "coordinator_unavailable",
             Self::TieringFailing => "tiering_failing",
+            Self::QueueBlocked => "queue_blocked",
             Self::NotAuthorized => "not_authorized",
         }
     }
@@ -117,6 +120,14 @@ impl Problem {
         Problem {
             kind: ProblemKind::TieringFailing,
             text: format!("tiered storage is failing on broker {broker}: {cause}"),
+        }
+    }
+
+    /// Share partitions on a broker cannot write their dead letters.
+    pub fn queue_blocked(broker: i32, cause: &str) -> Problem {
+        Problem {
+            kind: ProblemKind::QueueBlocked,
+            text: format!("a queue is blocked on broker {broker}: {cause}"),
         }
     }
 

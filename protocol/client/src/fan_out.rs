@@ -32,6 +32,11 @@ impl PartitionsByBroker {
         leaders
     }
 
+    /// The ids of the brokers.
+    pub fn brokers(&self) -> Vec<i32> {
+        self.0.keys().copied().collect()
+    }
+
     pub(crate) fn partitions(&self) -> impl Iterator<Item = TopicPartition> {
         let topics = self.0.values().flatten();
         topics

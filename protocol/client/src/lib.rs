@@ -44,6 +44,7 @@ mod tests;
 mod transaction;
 mod transport;
 
+pub use protocol::client::lag::LogRange;
 pub use protocol::client::{Partition, Topic, TopicPartition};
 
 pub use admin::*;
@@ -58,7 +59,7 @@ pub use fetch_round::{FetchOptions, FetchRound, FetchedPartition};
 pub use group::*;
 pub use leaders::LeaderCache;
 pub use metadata::{is_recreated, select_partitions};
-pub use offsets::{LogRange, OffsetSpec};
+pub use offsets::OffsetSpec;
 pub use pool::PooledConnection;
 pub use position::LogPosition;
 pub use produce::{AppendInfo, ProduceBatch};

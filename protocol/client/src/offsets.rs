@@ -1,8 +1,9 @@
-//! Offsets of partitions (ListOffsets), and the lag of a position.
+//! Offsets of partitions (ListOffsets).
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use protocol::client::isolation::{READ_COMMITTED, READ_UNCOMMITTED};
+use protocol::client::lag::LogRange;
 use protocol::client::{EARLIEST_TIMESTAMP, LATEST_TIMESTAMP, list_offsets};
 use protocol::messages::ListOffsetsRequest;
 
@@ -24,22 +25,6 @@ pub enum OffsetSpec {
     LatestCommitted,
     /// The first record at or after this time, in ms since the epoch. The offset is -1 if there is none.
     Timestamp(i64),
-}
-
-/// The offsets that consumers can read in a partition.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct LogRange {
-    /// The log start offset.
-    pub start: i64,
-    /// The high watermark.
-    pub end: i64,
-}
-
-impl LogRange {
-    /// The lag of a consumer at `offset`. Records that retention has deleted do not count.
-    pub fn lag(self, offset: i64) -> i64 {
-        self.end.saturating_sub(offset.max(self.start)).max(0)
-    }
 }
 
 impl<T: Transport> Client<T> {
@@ -138,17 +123,5 @@ impl<T: Transport> Client<T> {
             Ok((partition, offset))
         });
         Ok(results.collect())
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn lag_counts_the_records_that_can_still_be_read() {
-        assert_eq!(LogRange { start: 0, end: 15 }.lag(10), 5);
-        assert_eq!(LogRange { start: 5, end: 9 }.lag(3), 4, "two records were deleted");
-        assert_eq!(LogRange { start: 0, end: 9 }.lag(20), 0);
     }
 }

@@ -8,9 +8,9 @@ use broker_engine::controller::CONTROLLER_SHARD;
 use broker_engine::metrics::history::Point;
 use broker_runtime::join_all;
 use broker_server::shard::peers;
-use coord::health::{Member, Observation, Problem};
+use coord::health::{Member, Observation, Problem, ProblemKind};
 use coord::types::BrokerId;
-use futures::future::join;
+use futures::future::{join, join3};
 use serde_json::json;
 use tokio::time::timeout;
 
@@ -32,10 +32,11 @@ pub(crate) async fn overview(operator: Operator<'_>) -> Result<Response, Respons
     let view = operator.view().await?;
     let info = &operator.admin.broker;
     let observation = observe(operator, &view).await;
-    // A problem's text may name a topic.
+    // A problem's text may name a topic, and that of a blocked queue a group.
     let sees_all = view.topics.iter().all(|topic| caller.may_describe_topic(&topic.name));
     let problem = |problem: Problem| {
-        let text = if sees_all { problem.text } else { problem.kind.name().replace('_', " ") };
+        let may_see = sees_all && (problem.kind != ProblemKind::QueueBlocked || caller.is_super_user());
+        let text = if may_see { problem.text } else { problem.kind.name().replace('_', " ") };
         json!({ "kind": problem.kind.name(), "text": text })
     };
     let mut partitions = 0;
@@ -108,10 +109,18 @@ async fn observe(operator: Operator<'_>, view: &MetadataView) -> Observation {
             timeout(HEALTH_TIMEOUT, operator.client().stray_partitions(broker.0)).await.ok()?.ok()??;
         Some(Problem::strays(broker.0, count))
     });
-    let ((quorum, strays), (rejections, tiering)) =
-        join(join(quorum, join_all(strays)), join(join_all(rejections), join_all(tiering))).await;
+    let queues = view.active().into_iter().map(async |broker| {
+        let cause =
+            timeout(HEALTH_TIMEOUT, operator.client().blocked_queue(broker.0, None)).await.ok()?.ok()??;
+        Some(Problem::queue_blocked(broker.0, &cause))
+    });
+    let ((quorum, strays, queues), (rejections, tiering)) = join(
+        join3(quorum, join_all(strays), join_all(queues)),
+        join(join_all(rejections), join_all(tiering)),
+    )
+    .await;
     observation.reported.extend(rejections.into_iter().chain(tiering).flatten());
-    observation.reported.extend(strays.into_iter().flatten());
+    observation.reported.extend(strays.into_iter().chain(queues).flatten());
     observation.lacks_controller = quorum.is_none();
     if let Some(quorum) = quorum {
         let members = quorum.members.iter().map(|member| Member {

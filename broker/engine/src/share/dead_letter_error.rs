@@ -17,7 +17,9 @@ pub enum DeadLetterError {
     InvalidOwner,
     #[error("{owner}, who set the dead-letter topic, lacks the permission {operation} on topic {topic}")]
     Unauthorized { owner: Principal, operation: Operation, topic: String },
-    #[error("the name {topic} does not start with {prefix:?} (errors.deadletterqueue.topic.name.prefix)")]
+    #[error(
+        "the name {topic:.300} does not start with {prefix:?} (errors.deadletterqueue.topic.name.prefix)"
+    )]
     MissingPrefix { topic: String, prefix: String },
     #[error(transparent)]
     CreationRequest(Box<dyn std::error::Error>),
@@ -43,4 +45,14 @@ pub enum DeadLetterError {
     InvalidRecords(String),
     #[error("topic {topic}: {}", .code.message())]
     Append { topic: String, code: ErrorCode },
+}
+
+impl DeadLetterError {
+    /// Checks a dead-letter topic's name against `errors.deadletterqueue.topic.name.prefix`.
+    pub fn check_prefix(topic: &str, prefix: Option<&str>) -> Result<(), DeadLetterError> {
+        match prefix.filter(|prefix| !topic.starts_with(prefix)) {
+            Some(prefix) => Err(Self::MissingPrefix { topic: topic.to_owned(), prefix: prefix.to_owned() }),
+            None => Ok(()),
+        }
+    }
 }

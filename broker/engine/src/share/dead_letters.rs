@@ -23,6 +23,8 @@ use super::{DeadLetterError, ShareHost, peers};
 const LOGGER: &str = "broker::share";
 const RETRY_BACKOFF_MIN: Duration = Duration::from_millis(100);
 const RETRY_BACKOFF_MAX: Duration = Duration::from_secs(5);
+/// The backoff from which a share partition counts as blocked. A leader change rarely takes this long.
+const BLOCKED_BACKOFF: Duration = Duration::from_millis(1_600);
 const READ_BYTES: usize = 256 << 10;
 
 /// The result of a successful attempt.
@@ -45,11 +47,13 @@ pub(super) async fn run<H: ShareHost>(host: Rc<H>, hosted: Rc<HostedSharePartiti
         let reason = match Box::pin(write_batch(&host, &hosted)).await {
             Ok(Progress::Archived) => {
                 backoff = RETRY_BACKOFF_MIN;
+                hosted.dead_letter_failure.take();
                 continue;
             }
             Ok(Progress::OpenTransaction) => None,
             Err(error) => Some(error.to_string()),
         };
+        hosted.dead_letter_failure.replace(reason.clone().filter(|_| backoff >= BLOCKED_BACKOFF));
         if let Some(reason) = reason {
             host.share_partitions().dead_letter_failures.increment();
             let (group, topic) = (&*hosted.group, &**hosted.log.topic());

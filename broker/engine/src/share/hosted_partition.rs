@@ -41,6 +41,8 @@ pub(super) struct HostedSharePartition<D: Disk> {
     pub is_closed: Cell<bool>,
     /// Whether the last state write failed. No records are delivered while acknowledgements cannot be stored.
     pub is_write_failing: Cell<bool>,
+    /// Why dead letters keep failing, if they do.
+    pub dead_letter_failure: RefCell<Option<String>>,
     /// Whether the last read found nothing below the end of the log. Cleared when the timer task next runs.
     pub last_read_was_empty: Cell<bool>,
     /// For each session, its [assignment version](LockHolder::assignment_version) and the number of the state
@@ -78,6 +80,7 @@ impl<D: Disk> HostedSharePartition<D> {
             token: Cell::default(),
             is_closed: Cell::default(),
             is_write_failing: Cell::default(),
+            dead_letter_failure: RefCell::default(),
             last_read_was_empty: Cell::default(),
             holders: RefCell::default(),
             waiters: RefCell::default(),

@@ -21,4 +21,4 @@ mod tasks;
 
 pub use dead_letter_error::DeadLetterError;
 pub use host::ShareHost;
-pub use table::HostedSharePartitions;
+pub use table::{BlockedPartition, HostedSharePartitions};

@@ -25,6 +25,15 @@ const DEAD_LETTER_MEMORY_DIVISOR: u64 = 64;
 
 type GroupPartitions<D> = BTreeMap<TopicIdPartition, Rc<HostedSharePartition<D>>>;
 
+/// A share partition whose dead letters keep failing.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct BlockedPartition {
+    pub group: Arc<str>,
+    pub topic: String,
+    pub partition: i32,
+    pub cause: String,
+}
+
 /// The share partitions that a shard has loaded.
 pub struct HostedSharePartitions<D: Disk> {
     groups: RefCell<BTreeMap<Arc<str>, GroupPartitions<D>>>,
@@ -77,6 +86,20 @@ impl<D: Disk> HostedSharePartitions<D> {
         }) {
             groups.remove(group);
         }
+    }
+
+    /// Returns the share partitions whose dead letters keep failing.
+    pub fn blocked(&self) -> Vec<BlockedPartition> {
+        let groups = self.groups.borrow();
+        let blocked = groups.values().flat_map(BTreeMap::values).filter_map(|hosted| {
+            Some(BlockedPartition {
+                cause: hosted.dead_letter_failure.borrow().clone()?,
+                group: Arc::clone(&hosted.group),
+                topic: hosted.log.topic().to_string(),
+                partition: hosted.log.id().partition.0,
+            })
+        });
+        blocked.collect()
     }
 
     /// Adds this shard's metrics.

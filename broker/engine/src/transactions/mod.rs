@@ -11,7 +11,7 @@
 //! - [`markers`]: sends transaction markers to partition leaders, retrying until all are written;
 //! - `write`: appends markers on the leaders; `stale_marker`: handles markers with a stale producer epoch;
 //! - `sequences`: the first sequence number of a producer that is unknown to a log;
-//! - `lag`: consumer group lag, whose end offsets are requested over the same links;
+//! - `lag`: the lag of groups; `log_ranges`: the offsets that it needs, requested over the same links;
 //! - [`peers`]: requests between nodes;
 //! - `metrics`: coordinator metrics; `unstable`: metrics for open and hanging transactions.
 
@@ -21,6 +21,7 @@ pub mod append;
 pub mod config;
 pub(crate) mod host;
 pub mod lag;
+pub mod log_ranges;
 pub mod markers;
 mod metrics;
 pub mod offsets;

@@ -17,7 +17,7 @@ use super::{add, write};
 use crate::links::ClusterHost;
 use crate::links::rpc::serve_rpc;
 use crate::links::rpc::{decode_response_frame, request_frame};
-use crate::transactions::lag;
+use crate::transactions::log_ranges;
 
 /// Sends a request to another node, and passes the response to `parse`.
 ///
@@ -69,7 +69,7 @@ pub async fn handle<H: TransactionHost>(host: Rc<H>, frame: Bytes) -> Vec<Bytes>
         }
         Some(ApiKey::ListOffsets) => {
             let Ok(request) = ListOffsetsRequest::decode(&mut body, version) else { return Vec::new() };
-            respond(&lag::handle(&host, &request).await, version)
+            respond(&log_ranges::handle(&host, &request).await, version)
         }
         _ => Vec::new(),
     }

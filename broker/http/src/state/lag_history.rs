@@ -1,26 +1,30 @@
-//! The lag history of recently viewed groups. They are sampled whether or not their page is still open.
+//! The recent lag of a bounded number of groups, with the topics that each total covers.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::{Mutex, MutexGuard, PoisonError};
-use std::time::{Duration, Instant};
 
-use broker_runtime::clock::wall_clock_ms;
 use serde::Serialize;
 
-/// How long a group is sampled after it was last viewed.
-const WATCH_TIMEOUT: Duration = Duration::from_secs(30 * 60);
-const MAX_GROUPS: usize = 32;
-/// 30 minutes at one sample every 10 seconds.
-const MAX_POINTS: usize = 180;
+/// How long samples are kept, and how long a group counts as recently viewed.
+const RETENTION_MS: i64 = 30 * 60_000;
+/// Samples of a group are at least this far apart, which bounds their number.
+const MIN_INTERVAL_MS: i64 = 10_000;
+const MAX_GROUPS: usize = 256;
+/// The number of topics remembered per group. Only super users see the history of a group with more.
+const MAX_TOPICS: usize = 256;
 
-/// The lag samples of the watched groups.
+/// The lag samples of groups, by group id. Times are in ms since the epoch.
 #[derive(Debug, Default)]
-pub struct LagHistory(Mutex<BTreeMap<String, WatchedGroup>>);
+pub struct LagHistory(Mutex<BTreeMap<String, GroupHistory>>);
 
-#[derive(Debug)]
-struct WatchedGroup {
-    last_viewed: Instant,
+#[derive(Debug, Default)]
+struct GroupHistory {
+    viewed_at: Option<i64>,
     points: VecDeque<Point>,
+    /// When each topic last contributed to a point.
+    topics: BTreeMap<String, i64>,
+    /// When a topic last contributed that did not fit into `topics`.
+    overflowed_at: Option<i64>,
 }
 
 /// One sample.
@@ -31,45 +35,77 @@ pub struct Point {
     lag: i64,
 }
 
+impl GroupHistory {
+    fn expire(&mut self, now: i64) {
+        let is_recent = |at: i64| now - at < RETENTION_MS;
+        // Points from the future are those before a clock jump.
+        self.points.retain(|point| is_recent(point.at) && point.at <= now);
+        self.topics.retain(|_, at| is_recent(*at));
+        self.overflowed_at.take_if(|at| !is_recent(*at));
+    }
+
+    fn is_due(&self, now: i64) -> bool {
+        self.points.back().is_none_or(|last| !(0..MIN_INTERVAL_MS).contains(&(now - last.at)))
+    }
+}
+
 impl LagHistory {
-    /// Starts or extends the sampling of a group. At the limit, this evicts the least recently viewed group.
-    pub fn watch(&self, id: &str, current_lag: i64) {
+    /// Whether [`record`](Self::record) would accept a sample of the group.
+    pub fn is_due(&self, id: &str, now: i64) -> bool {
+        self.groups().get(id).is_none_or(|group| group.is_due(now))
+    }
+
+    /// Adds a group's total lag in `topics`. At the limit, this evicts the least recently sampled group.
+    pub fn record(&self, id: &str, lag: i64, topics: &BTreeSet<&str>, now: i64) {
         let mut groups = self.groups();
-        if let Some(group) = groups.get_mut(id) {
-            group.last_viewed = Instant::now();
+        if groups.len() >= MAX_GROUPS && !groups.contains_key(id) {
+            let oldest = groups.iter().min_by_key(|(_, group)| group.points.back().map(|point| point.at));
+            oldest.map(|(id, _)| id.clone()).and_then(|id| groups.remove(&id));
+        }
+        let group = groups.entry(id.to_owned()).or_default();
+        group.expire(now);
+        if !group.is_due(now) {
             return;
         }
-        if groups.len() >= MAX_GROUPS {
-            let oldest = groups.iter().min_by_key(|(_, group)| group.last_viewed).map(|(id, _)| id.clone());
-            oldest.and_then(|id| groups.remove(&id));
+        group.points.push_back(Point { at: now, lag });
+        for &topic in topics {
+            if group.topics.len() < MAX_TOPICS || group.topics.contains_key(topic) {
+                group.topics.insert(topic.to_owned(), now);
+            } else {
+                group.overflowed_at = Some(now);
+            }
         }
-        let points = VecDeque::from([Point { at: wall_clock_ms().0, lag: current_lag }]);
-        groups.insert(id.to_owned(), WatchedGroup { last_viewed: Instant::now(), points });
     }
 
-    /// A group's samples, oldest first.
-    pub fn points(&self, id: &str) -> Vec<Point> {
-        self.groups().get(id).map(|group| group.points.iter().copied().collect()).unwrap_or_default()
-    }
-
-    fn groups(&self) -> MutexGuard<'_, BTreeMap<String, WatchedGroup>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// Drops the groups whose watch has expired and returns the ids of the others.
-    pub fn watched(&self) -> Vec<String> {
+    /// A group's samples, oldest first. They are sums over topics, so this is `None` unless the viewer may
+    /// describe all of those. `may_describe` is `None` for a super user.
+    pub fn view(
+        &self,
+        id: &str,
+        may_describe: Option<&dyn Fn(&str) -> bool>,
+        now: i64,
+    ) -> Option<Vec<Point>> {
         let mut groups = self.groups();
-        groups.retain(|_, group| group.last_viewed.elapsed() < WATCH_TIMEOUT);
-        groups.keys().cloned().collect()
+        let group = groups.get_mut(id)?;
+        group.expire(now);
+        let is_visible = may_describe.is_none_or(|may_describe| {
+            group.overflowed_at.is_none() && group.topics.keys().all(|topic| may_describe(topic))
+        });
+        is_visible.then(|| {
+            group.viewed_at = Some(now);
+            group.points.iter().copied().collect()
+        })
     }
 
-    /// Adds a sample, if the group is still watched.
-    pub fn record(&self, id: &str, lag: i64) {
-        if let Some(group) = self.groups().get_mut(id) {
-            group.points.push_back(Point { at: wall_clock_ms().0, lag });
-            let excess = group.points.len().saturating_sub(MAX_POINTS);
-            group.points.drain(..excess);
-        }
+    /// When each recently viewed group was last viewed.
+    pub fn viewed(&self, now: i64) -> BTreeMap<String, i64> {
+        let groups = self.groups();
+        let viewed = groups.iter().filter_map(|(id, group)| Some((id.clone(), group.viewed_at?)));
+        viewed.filter(|(_, at)| now - at < RETENTION_MS).collect()
+    }
+
+    fn groups(&self) -> MutexGuard<'_, BTreeMap<String, GroupHistory>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -78,13 +114,25 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_least_recently_viewed_groups_are_evicted() {
+    fn groups_and_points_are_bounded() {
+        let (history, topics) = (LagHistory::default(), BTreeSet::new());
+        (0..=MAX_GROUPS).for_each(|group| history.record(&group.to_string(), 1, &topics, group as i64));
+        assert_eq!((history.groups().len(), history.view("0", None, 1_000)), (MAX_GROUPS, None));
+        (1..=3_600).for_each(|second| history.record("g", 1, &topics, second * 1_000));
+        assert_eq!(history.view("g", None, 3_600_000).unwrap().len(), 180);
+    }
+
+    #[test]
+    fn a_viewer_needs_every_topic_that_contributed_to_a_point() {
         let history = LagHistory::default();
-        (0..MAX_GROUPS + 3).for_each(|group| history.watch(&group.to_string(), 1));
-        history.record("0", 5);
-        assert_eq!((history.watched().len(), history.points("0").len()), (MAX_GROUPS, 0));
-        let latest = (MAX_GROUPS + 2).to_string();
-        history.record(&latest, 5);
-        assert_eq!(history.points(&latest).iter().map(|point| point.lag).collect::<Vec<_>>(), [1, 5]);
+        let view = |now| history.view("g", Some(&|topic| topic != "secret"), now).map(|points| points.len());
+        history.record("g", 7, &["open", "secret"].into(), 0);
+        history.record("g", 1, &["open"].into(), MIN_INTERVAL_MS);
+        assert_eq!((view(MIN_INTERVAL_MS), view(RETENTION_MS)), (None, Some(1)));
+
+        let names: Vec<String> = (0..MAX_TOPICS).map(|index| index.to_string()).collect();
+        history.record("g", 1, &names.iter().map(String::as_str).chain(["secret"]).collect(), RETENTION_MS);
+        assert_eq!(view(RETENTION_MS), None);
+        assert!(history.view("g", None, RETENTION_MS).is_some());
     }
 }

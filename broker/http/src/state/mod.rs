@@ -33,7 +33,7 @@ pub struct Admin {
     /// All topics, as of a recent metadata offset.
     pub topics: TopicCache,
     recent_topics: RecentTopics,
-    /// Recent lags of the groups that the console has shown.
+    /// Recent lags of groups, for the console's charts.
     pub lag_history: LagHistory,
     /// The host names of this node, in lower case.
     pub(crate) own_names: Vec<String>,

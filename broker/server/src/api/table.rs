@@ -95,8 +95,8 @@ supported_apis! {
     CreateAcls 0..=3 by security::create_acls on ActiveController needs [Cluster Alter];
     /// Deletes the bindings that match filters.
     DeleteAcls 0..=3 by security::delete_acls on ActiveController needs [Cluster Alter];
-    /// Topics, brokers, groups, loggers and client metrics.
-    DescribeConfigs 0..=4 by config::describe_configs on AnyNode needs [Topic DescribeConfigs, Group DescribeConfigs, Cluster DescribeConfigs];
+    /// Topics, brokers, groups, loggers and client metrics. DESCRIBE only reveals blocked queues.
+    DescribeConfigs 0..=4 by config::describe_configs on AnyNode needs [Topic DescribeConfigs, Topic Describe, Group DescribeConfigs, Group Describe, Cluster DescribeConfigs];
     /// Replaces all configs of a resource; superseded by IncrementalAlterConfigs.
     AlterConfigs 0..=2 by config::alter_configs on ActiveController needs [Topic AlterConfigs, Topic Write, Group AlterConfigs, Group Read, Cluster AlterConfigs, Cluster Alter];
     /// Moves replicas between the directories of this broker (KIP-113).

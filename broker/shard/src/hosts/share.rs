@@ -34,10 +34,7 @@ impl ShareHost for Shard {
 
     async fn prepare_dead_letter_topic(self: &Rc<Self>, name: &str) -> Result<(), DeadLetterError> {
         let live = self.live_config();
-        let prefix = live.config.errors_deadletterqueue_topic_name_prefix.as_deref().unwrap_or_default();
-        if !name.starts_with(prefix) {
-            return Err(DeadLetterError::MissingPrefix { topic: name.to_owned(), prefix: prefix.to_owned() });
-        }
+        DeadLetterError::check_prefix(name, live.config.errors_deadletterqueue_topic_name_prefix.as_deref())?;
         if !live.config.errors_deadletterqueue_auto_create_topics_enable || self.image().topic(name).is_some()
         {
             return Ok(());

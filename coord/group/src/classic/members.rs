@@ -66,6 +66,11 @@ pub struct ClassicGroup {
 }
 
 impl ClassicGroup {
+    /// The subscribed topics of the current generation; none if they are unknown.
+    pub(crate) fn known_subscribed_topics(&self) -> impl Iterator<Item = &str> {
+        self.subscribed_topics.iter().flatten().map(String::as_str)
+    }
+
     /// Creates an empty group.
     pub fn new(group_id: Rc<str>) -> Self {
         ClassicGroup {

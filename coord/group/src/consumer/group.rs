@@ -115,7 +115,7 @@ impl ConsumerGroup {
     }
 
     /// The names of all topics that members have subscribed to.
-    pub(super) fn subscribed_topics(&self) -> BTreeSet<&str> {
+    pub(crate) fn subscribed_topics(&self) -> BTreeSet<&str> {
         let by_name = self.members.values().map(|member| &member.subscribed_topic_names);
         let by_pattern = self.resolved_regexes.values().map(|resolved| &resolved.topics);
         by_name.chain(by_pattern).flat_map(|topics| topics.iter().map(String::as_str)).collect()

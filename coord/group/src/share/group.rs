@@ -83,6 +83,11 @@ impl ShareGroup {
         self.members.values().any(|member| member.subscription.topics.contains(topic))
     }
 
+    /// The topics of each member's subscription.
+    pub(crate) fn subscribed_topics(&self) -> impl Iterator<Item = &str> {
+        self.members.values().flat_map(|member| member.subscription.topics.iter().map(String::as_str))
+    }
+
     pub(super) fn next_epoch(&self) -> i32 {
         self.epoch.checked_add(1).unwrap_or(1)
     }

@@ -3,6 +3,8 @@
 //! A record's [`Progress`] only grows, and states merge by taking the maximum. Writes are therefore
 //! idempotent and may be reordered.
 
+use std::ops::Range;
+
 use protocol::messages::share_log::{ShareStateValue, StateRange};
 
 use super::ranges::Ranges;
@@ -45,18 +47,14 @@ impl Ranges<Progress> {
         self.skip(Progress::Finished);
     }
 
-    /// The number of records below `offset` that are neither accepted nor archived.
-    pub fn unfinished_below(&self, offset: i64) -> i64 {
-        let mut below = self.clone();
-        below.truncate(offset);
-        (offset - below.finished_count()).max(0)
+    /// The accepted or archived records above the start offset.
+    pub fn finished(&self) -> impl Iterator<Item = Range<i64>> {
+        self.iter().filter(|(_, progress)| *progress == Progress::Finished).map(|(range, _)| range)
     }
 
-    /// The start offset plus the number of accepted or archived records above it. The lag is the log end
-    /// offset minus this count.
+    /// The start offset plus the number of accepted or archived records above it.
     pub fn finished_count(&self) -> i64 {
-        let finished = self.iter().filter(|(_, progress)| *progress == Progress::Finished);
-        self.start() + finished.map(|(range, _)| range.end - range.start).sum::<i64>()
+        self.start() + self.finished().map(|range| range.end - range.start).sum::<i64>()
     }
 }
 

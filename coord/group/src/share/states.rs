@@ -69,7 +69,7 @@ impl ShareStates {
 
     /// The index of the first partition added after the group began to consume the topic. All states of a
     /// group and topic store the same value.
-    pub(super) fn first_added(&self, group_id: &str, topic_id: Uuid) -> Option<i32> {
+    pub fn first_added(&self, group_id: &str, topic_id: Uuid) -> Option<i32> {
         let id = |index| TopicIdPartition::new(topic_id, PartitionId(index));
         Some(self.groups.get(group_id)?.range(id(0)..=id(i32::MAX)).next()?.1.first_added)
     }

@@ -110,6 +110,11 @@ impl StreamsGroup {
         !self.is_empty() && self.topology.subtopology_by_input.contains_key(topic)
     }
 
+    /// The topology's input topics, while the group has members.
+    pub(crate) fn subscribed_topics(&self) -> impl Iterator<Item = &str> {
+        self.topology.subtopology_by_input.keys().filter(|_| !self.is_empty()).map(|topic| &**topic)
+    }
+
     pub(super) fn needs_assignment(&self) -> bool {
         self.metadata.epoch > self.assignment_epoch
     }

@@ -156,6 +156,20 @@ impl<T: Transport> Client<T> {
         Ok(count.and_then(|count| count.parse().ok()))
     }
 
+    /// The reason that share partitions on a broker cannot write their dead letters: those of `group`, or
+    /// of any group. `None` if they can, or the broker is unreachable or another implementation.
+    pub async fn blocked_queue(
+        &self,
+        broker: i32,
+        group: Option<&str>,
+    ) -> Result<Option<String>, ClientError> {
+        let name = protocol::client::BLOCKED_QUEUE_CONFIG;
+        match group {
+            Some(group) => if_reachable(self.pseudo_config(broker, ResourceKind::Group, group, name).await),
+            None => self.broker_status(broker, name).await,
+        }
+    }
+
     /// How many tiered replicas a broker still stores; `None` if there are none. Fails if it does not
     /// respond.
     pub async fn tiered_replicas(&self, broker: i32) -> Result<Option<usize>, ClientError> {
@@ -164,9 +178,19 @@ impl<T: Transport> Client<T> {
     }
 
     async fn broker_config(&self, broker: i32, name: &str) -> Result<Option<String>, ClientError> {
+        self.pseudo_config(broker, ResourceKind::Broker, &broker.to_string(), name).await
+    }
+
+    async fn pseudo_config(
+        &self,
+        broker: i32,
+        kind: ResourceKind,
+        resource: &str,
+        name: &str,
+    ) -> Result<Option<String>, ClientError> {
         let resource = DescribeConfigsResource {
-            resource_type: ResourceKind::Broker.wire(),
-            resource_name: broker.to_string().into(),
+            resource_type: kind.wire(),
+            resource_name: resource.into(),
             configuration_keys: Some(vec![name.into()]),
             ..Default::default()
         };
@@ -185,12 +209,7 @@ impl<T: Transport> Client<T> {
     /// Reads a [config](Self::broker_config) that reports a problem. Returns `None` if the broker does not
     /// respond.
     async fn broker_status(&self, broker: i32, name: &str) -> Result<Option<String>, ClientError> {
-        match self.broker_config(broker, name).await {
-            Err(error) if error.is_retriable() || matches!(error, ClientError::Unsupported { .. }) => {
-                Ok(None)
-            }
-            result => result,
-        }
+        if_reachable(self.broker_config(broker, name).await)
     }
 
     /// Removes the registration of a broker that has been shut down.
@@ -199,5 +218,13 @@ impl<T: Transport> Client<T> {
         let mut connection = self.controller().await?;
         let response = connection.call(&request).await?;
         check(|| format!("unregistering broker {id}"), response.error_code, response.error_message.as_deref())
+    }
+}
+
+/// Treats a broker that does not respond as one without a problem to report.
+fn if_reachable(status: Result<Option<String>, ClientError>) -> Result<Option<String>, ClientError> {
+    match status {
+        Err(error) if error.is_retriable() || matches!(error, ClientError::Unsupported { .. }) => Ok(None),
+        status => status,
     }
 }

@@ -46,6 +46,8 @@ pub struct GroupDescription {
     pub id: String,
     /// The group type: `classic`, `consumer`, `share` or `streams`.
     pub kind: &'static str,
+    /// The protocol type, such as `consumer`. Empty if the group has never had a member.
+    pub protocol_type: String,
     /// The state, such as `Stable` or `Empty`.
     pub state: String,
     /// The selected protocol of a classic group, or the server-side assignor of any other group.
@@ -63,6 +65,15 @@ impl GroupDescription {
         let topics = self.members.iter().flat_map(|member| &member.assignment);
         topics
             .flat_map(|(topic, indexes)| indexes.iter().map(move |index| TopicPartition::new(topic, *index)))
+    }
+
+    /// The topics that members subscribe to, by name or through a pattern. They may repeat.
+    pub fn subscribed_topics(&self) -> impl Iterator<Item = &str> {
+        let topics = self.members.iter().flat_map(|member| {
+            let named = member.subscription.iter().filter(|name| !name.starts_with('/'));
+            named.chain(member.assignment.keys()).chain(member.target.iter().flat_map(BTreeMap::keys))
+        });
+        topics.map(String::as_str)
     }
 
     /// The member to which `partition` is assigned. Partitions of a share group have no owner.
@@ -296,6 +307,7 @@ async fn describe_consumer_group(
     Ok(Some(GroupDescription {
         id: group.to_owned(),
         kind: "consumer",
+        protocol_type: "consumer".to_owned(),
         state: found.group_state.to_string(),
         assignor: found.assignor_name.to_string(),
         epochs: Some((found.group_epoch, found.assignment_epoch)),
@@ -340,6 +352,7 @@ async fn describe_classic_group(
     Ok(Some(GroupDescription {
         id: group.to_owned(),
         kind: "classic",
+        protocol_type: found.protocol_type.to_string(),
         state: found.group_state.to_string(),
         assignor: found.protocol_data.to_string(),
         epochs: None,

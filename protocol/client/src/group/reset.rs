@@ -43,12 +43,12 @@ pub struct PartitionReset {
 impl PartitionReset {
     /// The lag before the reset.
     pub fn lag(&self) -> Option<i64> {
-        Some(self.log?.lag(self.committed?))
+        Some(self.log?.lag(Some(self.committed?)))
     }
 
     /// The lag at the new offset.
     pub fn new_lag(&self) -> Option<i64> {
-        Some(self.log?.lag(self.new?))
+        Some(self.log?.lag(Some(self.new?)))
     }
 
     fn unchanged(committed: Option<i64>, log: Option<LogRange>, note: &'static str) -> PartitionReset {

@@ -100,6 +100,7 @@ pub(super) async fn describe_share_group(
     Ok(Some(GroupDescription {
         id: group.to_owned(),
         kind: KIND,
+        protocol_type: KIND.to_owned(),
         state: found.group_state.to_string(),
         assignor: found.assignor_name.to_string(),
         epochs: Some((found.group_epoch, found.assignment_epoch)),

@@ -66,6 +66,7 @@ fn description(group: &DescribedGroup<'_>) -> GroupDescription {
     GroupDescription {
         id: group.group_id.to_string(),
         kind: KIND,
+        protocol_type: KIND.to_owned(),
         state: group.group_state.to_string(),
         assignor: group.assignor_name.as_deref().unwrap_or_default().to_owned(),
         epochs: Some((group.group_epoch, group.assignment_epoch)),

@@ -36,6 +36,11 @@ pub struct ShareRecord<'a> {
 pub(super) struct AckRanges(pub(super) Vec<(Range<i64>, i8)>);
 
 impl AckRanges {
+    /// Removes and returns the acknowledgements of records, which leaves those of gaps.
+    pub(super) fn take_records(&mut self) -> AckRanges {
+        AckRanges(self.0.extract_if(.., |(_, kind)| *kind != GAP).collect())
+    }
+
     fn push(&mut self, offsets: Range<i64>, kind: i8) {
         match self.0.last_mut() {
             _ if offsets.is_empty() => {}

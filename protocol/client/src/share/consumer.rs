@@ -19,6 +19,7 @@ use crate::{
 struct Round {
     remaining: BTreeMap<i32, Partitions>,
     leader_count: usize,
+    /// Whether offsets were acquired, even if only gaps.
     has_records: bool,
     /// A retriable error.
     failure: Option<ClientError>,
@@ -37,6 +38,7 @@ pub struct ShareConsumer<S> {
     /// Whether a session has ended with unsent acknowledgements.
     has_lost_acknowledgements: bool,
     reconnects: u64,
+    acquiring_fetches: u64,
 }
 
 impl<S: Stream> ShareConsumer<S> {
@@ -51,10 +53,11 @@ impl<S: Stream> ShareConsumer<S> {
             is_idle: false,
             has_lost_acknowledgements: false,
             reconnects: 0,
+            acquiring_fetches: 0,
         }
     }
 
-    /// Whether every leader has responded without records or errors since the last record.
+    /// Whether every leader has responded without offsets or errors since the last acquired offset.
     pub fn is_idle(&self) -> bool {
         self.is_idle
     }
@@ -62,6 +65,11 @@ impl<S: Stream> ShareConsumer<S> {
     /// The number of share sessions that were lost.
     pub fn reconnects(&self) -> u64 {
         self.reconnects
+    }
+
+    /// The number of fetches that acquired offsets. In a compacted topic, those may all be gaps.
+    pub fn acquiring_fetches(&self) -> u64 {
+        self.acquiring_fetches
     }
 
     /// How long records stay locked. Unknown until some were acquired.
@@ -86,16 +94,9 @@ impl<S: Stream> ShareConsumer<S> {
         options: ShareFetchOptions,
         mut handle: impl FnMut(ShareRecord<'_>) -> Result<Acknowledgement, E>,
     ) -> Result<(), ConsumeError<E>> {
-        let mut has_records = false;
-        let result = self
-            .fetch_next(client, options, &mut |record| {
-                has_records = true;
-                handle(record)
-            })
-            .await;
+        let result = self.fetch_next(client, options, &mut handle).await;
         self.remove_broken_sessions();
-        self.round.has_records |= has_records;
-        self.is_idle &= !has_records && result.is_ok();
+        self.is_idle &= !self.round.has_records && result.is_ok();
         match result {
             Err(ConsumeError::Client(error)) if error.is_retriable() => self.round.failure = Some(error),
             result => result?,
@@ -120,6 +121,16 @@ impl<S: Stream> ShareConsumer<S> {
                 "The share session ended before its records were acknowledged.",
             ));
         }
+        result
+    }
+
+    /// Acknowledges only the offsets without a record, which would otherwise use up the partition's locks.
+    pub async fn acknowledge_gaps(&mut self) -> Result<(), ClientError> {
+        let mut result = Ok(());
+        for session in self.sessions.values_mut() {
+            result = result.and(session.acknowledge_gaps(&self.member).await);
+        }
+        self.remove_broken_sessions();
         result
     }
 
@@ -187,7 +198,10 @@ impl<S: Stream> ShareConsumer<S> {
                 client.config().request_timeout,
             )),
         };
-        session.fetch(&self.member, &partitions, options, handle).await
+        let result = session.fetch(&self.member, &partitions, options, handle).await;
+        self.round.has_records |= session.has_acquired;
+        self.acquiring_fetches += u64::from(session.has_acquired);
+        result
     }
 
     async fn end_round(&mut self, client: &Client<impl Transport>) -> Result<(), ClientError> {

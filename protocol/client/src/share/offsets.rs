@@ -27,7 +27,7 @@ pub struct ShareOffset {
     /// All records below this offset are acknowledged or archived. Kafka reports no start offset until the
     /// first acknowledgement.
     pub start_offset: Option<i64>,
-    /// The number of records up to the end of the log that are neither acknowledged nor archived, if known.
+    /// The number of offsets in the log that are neither acknowledged nor archived, if known.
     pub lag: Option<i64>,
 }
 

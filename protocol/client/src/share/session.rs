@@ -61,6 +61,8 @@ pub(super) struct ShareSession<S> {
     pub(super) is_broken: bool,
     /// As reported with the latest records.
     pub(super) lock_duration: Option<Duration>,
+    /// Whether the last fetch acquired offsets. In a compacted topic, they may all be gaps.
+    pub(super) has_acquired: bool,
 }
 
 impl<S: Stream> ShareSession<S> {
@@ -73,6 +75,7 @@ impl<S: Stream> ShareSession<S> {
             unsent_acks: BTreeMap::new(),
             is_broken: false,
             lock_duration: None,
+            has_acquired: false,
         }
     }
 
@@ -88,6 +91,7 @@ impl<S: Stream> ShareSession<S> {
         options: ShareFetchOptions,
         handle: &mut impl FnMut(ShareRecord<'_>) -> Result<Acknowledgement, E>,
     ) -> Result<(), ConsumeError<E>> {
+        self.has_acquired = false;
         let known = std::mem::replace(&mut self.partitions, assigned.keys().copied().collect());
         let added = assigned.keys().filter(|key| known.binary_search(key).is_err());
         let added = added
@@ -135,6 +139,7 @@ impl<S: Stream> ShareSession<S> {
                 if data.acquired_records.is_empty() {
                     continue;
                 }
+                self.has_acquired = true;
                 self.lock_duration = Some(millis(response.acquisition_lock_timeout_ms));
                 let ranges = data.acquired_records.iter();
                 let ranges = ranges.map(|range| {
@@ -155,6 +160,14 @@ impl<S: Stream> ShareSession<S> {
     pub(super) async fn acknowledge(&mut self, member: &ShareMember) -> Result<(), ClientError> {
         self.unsent_acks.retain(|_, ack_ranges| !ack_ranges.0.is_empty());
         if self.has_unsent() { self.send_acknowledgements(member).await } else { Ok(()) }
+    }
+
+    pub(super) async fn acknowledge_gaps(&mut self, member: &ShareMember) -> Result<(), ClientError> {
+        let records =
+            self.unsent_acks.iter_mut().map(|(key, ranges)| (*key, ranges.take_records())).collect();
+        let result = self.acknowledge(member).await;
+        self.unsent_acks = records;
+        result
     }
 
     /// Releases the unacknowledged records. An error is ignored, because closing the connection has the same

@@ -125,6 +125,11 @@ impl Client {
         block_on(consumer.acknowledge())
     }
 
+    /// See [`ShareConsumer::acknowledge_gaps`].
+    pub(crate) fn acknowledge_gaps(&mut self, consumer: &mut BlockingShareConsumer) -> ClientResult<()> {
+        block_on(consumer.acknowledge_gaps())
+    }
+
     /// See [`ShareConsumer::close`].
     pub(crate) fn close_share_consumer(&mut self, consumer: BlockingShareConsumer) -> ClientResult<()> {
         block_on(consumer.close(&self.0))
@@ -247,6 +252,7 @@ blocking! {
     fn produce_rejection_reason(broker: i32) -> ClientResult<Option<String>>;
     fn stray_partitions(broker: i32) -> ClientResult<Option<usize>>;
     fn tiered_replicas(broker: i32) -> ClientResult<Option<usize>>;
+    fn blocked_queue(broker: i32, group: Option<&str>) -> ClientResult<Option<String>>;
     fn tiering_failure(broker: i32) -> ClientResult<Option<String>>;
     fn restore_points() -> ClientResult<Vec<RestorePoint>>;
     fn restore_cluster(request: &protocol::messages::RestoreClusterRequest<'_>) -> ClientResult<RestorePlan>;

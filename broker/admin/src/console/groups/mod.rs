@@ -1,10 +1,11 @@
 //! Groups of all types. A group id can contain any character, so it is a query parameter.
 //!
-//! - `lag`: computes and samples their lag;
+//! - `lag`: computes their lag; `history`: samples it;
 //! - `offsets`: offset resets;
 //! - `share`: share groups.
 
-pub(crate) mod lag;
+pub(crate) mod history;
+mod lag;
 pub(crate) mod offsets;
 mod share;
 
@@ -71,8 +72,7 @@ fn listing_json(group: &kafka_client::GroupListing, lags: Option<&lag::Lags>) ->
 pub(crate) async fn describe(operator: Operator<'_>, request: &Request) -> Result<Response, Response> {
     let id = request.query.required("id")?;
     let page_request = PageRequest::from_query(&request.query)?;
-    let (Operator { admin, caller }, mut group) =
-        (operator, operator.coordinator_client().describe_group(id).await?);
+    let (caller, mut group) = (operator.caller, operator.coordinator_client().describe_group(id).await?);
     // The coordinator does not parse the assignments of classic groups, so they are filtered here.
     group
         .members
@@ -82,13 +82,7 @@ pub(crate) async fn describe(operator: Operator<'_>, request: &Request) -> Resul
         true => share::details(operator, &group, page_request).await?,
         false => consumer_details(operator, &group, page_request).await?,
     };
-    // The history is the sum over all topics.
-    let sees_all = |lags: lag::Lags| lags.keys().all(|partition| caller.may_describe_topic(&partition.topic));
-    body["history"] = Value::Null;
-    if caller.is_super_user() || lag::sample(admin, id).await.is_some_and(sees_all) {
-        admin.lag_history.watch(id, total_lag);
-        body["history"] = json!(admin.lag_history.points(id));
-    }
+    body["history"] = history::view(operator, &group).await;
     body["id"] = json!(id);
     body["state"] = json!(group.state);
     body["type"] = json!(group.kind);
@@ -108,9 +102,9 @@ async fn consumer_details(
 ) -> Result<(i64, Value), Response> {
     let client = operator.coordinator_client();
     let committed = client.committed(&group.id).await?;
-    let progress = lag::progress(Some(group), &committed);
-    let logs =
-        client.log_ranges(&broker_http::kafka::leaders(&operator.view().await?, progress.keys())).await;
+    let view = operator.view().await?;
+    let progress = lag::progress(&view, &group.protocol_type, Some(group), &committed);
+    let logs = client.log_ranges(&broker_http::kafka::leaders(&view, progress.keys())).await;
     let lags = lag::lags(progress, &logs.found);
     let offsets =
         page_request.page(&lags).with_failed_brokers(logs.failed_brokers()).map(|(partition, lag)| {

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use broker_runtime::join_all;
 use kafka_client::GroupDescription;
 use serde_json::{Value, json};
 
@@ -22,8 +23,14 @@ pub(crate) async fn details(
     // permissions.
     let configs = Operator::node(operator.admin).client().share_configs(&group.id).await?;
     let partitions: BTreeSet<_> = offsets.0.keys().cloned().chain(group.assigned()).collect();
+    let view = operator.view().await?;
+    let causes = kafka::leaders(&view, &partitions)
+        .brokers()
+        .into_iter()
+        .map(|leader| client.blocked_queue(leader, Some(&group.id)));
+    let blocked: Vec<String> = join_all(causes).await.into_iter().flatten().flatten().collect();
     let page = page_request.page(&partitions);
-    let logs = client.log_ranges(&kafka::leaders(&operator.view().await?, page.items.iter().copied())).await;
+    let logs = client.log_ranges(&kafka::leaders(&view, page.items.iter().copied())).await;
     let page = page.with_failed_brokers(logs.failed_brokers()).map(|partition| {
         let (log, offset) = (logs.found.get(partition), offsets.get(partition));
         json!({
@@ -43,5 +50,12 @@ pub(crate) async fn details(
         configs.is_paused(),
         configs.dead_letter_topic().filter(|name| operator.caller.may_describe_topic(name)),
     );
-    Ok((offsets.total_lag(), json!({ "offsets": page, "is_paused": is_paused, "dead_letter_topic": topic })))
+    let fields = json!({
+        "offsets": page,
+        "is_lag_complete": offsets.0.values().all(|offset| offset.lag.is_some()),
+        "is_paused": is_paused,
+        "dead_letter_topic": topic,
+        "blocked": blocked,
+    });
+    Ok((offsets.total_lag(), fields))
 }

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use broker_engine::share::DeadLetterError;
 use coord::config::group::dead_letter_owner::{DEAD_LETTER_OWNER, DeadLetterOwner};
 use coord::config::group::share::{COPY_RECORDS, DEAD_LETTER_TOPIC, RECORD_TTL};
 use coord::metadata::decide::{ConfigChange, ConfigEdit, ConfigOp};
@@ -15,7 +16,8 @@ use super::configs::ResourceError;
 use crate::api::call::Call;
 
 /// Authorizes an edit of a group's configs. If the edit sets or clears the dead-letter topic, adds the
-/// matching owner change to it. A topic set by a client with ALTER on the cluster gets no owner.
+/// matching owner change to it. A topic set by a client with ALTER on the cluster gets no owner. A new
+/// topic must have the required prefix.
 pub(super) fn authorize(call: &Call, group: &str, edit: &mut ConfigEdit) -> Result<(), ResourceError> {
     if new_value(edit, DEAD_LETTER_OWNER).is_some() {
         return Err((ErrorCode::INVALID_CONFIG, format!("Unknown group config name: {DEAD_LETTER_OWNER}")));
@@ -44,6 +46,14 @@ pub(super) fn authorize(call: &Call, group: &str, edit: &mut ConfigEdit) -> Resu
             kept_owner.cloned()
         }
     };
+    // A topic that is already set stays valid, so that the group's other configs can still be changed.
+    if let Some(topic) = new_topic.filter(|topic| Some(*topic) != current(DEAD_LETTER_TOPIC)) {
+        let live = call.shard.live_config();
+        DeadLetterError::check_prefix(topic, live.config.errors_deadletterqueue_topic_name_prefix.as_deref())
+            .map_err(|error| {
+                (ErrorCode::INVALID_CONFIG, format!("Invalid value for {DEAD_LETTER_TOPIC}: {error}"))
+            })?;
+    }
     if topic.is_none() {
         return Ok(());
     }

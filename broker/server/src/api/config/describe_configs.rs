@@ -35,7 +35,7 @@ use protocol::messages::describe_configs::{
 };
 
 use super::configs::authorize_configs;
-use super::loggers;
+use super::{blocked_queues, loggers};
 use crate::api::call::{Call, HandlerResult};
 use crate::shard::Shard;
 
@@ -71,6 +71,7 @@ pub(crate) async fn handle(call: Call) -> HandlerResult {
         }
         false => 0,
     };
+    let blocked = blocked_queues::collect(&call, &request).await;
     let image = call.shard.image();
     let broker = &call.shard.broker;
     let live = call.shard.live_config();
@@ -93,6 +94,7 @@ pub(crate) async fn handle(call: Call) -> HandlerResult {
         group_defaults: broker_group_config(&live.config),
     };
     let mut response = describer.response(&request);
+    blocked_queues::report(&call, &blocked, &mut response);
     if call.version == 0 {
         response.results.iter_mut().for_each(mark_defaults);
     }

@@ -3,7 +3,8 @@
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 
-use broker_engine::transactions::lag;
+use broker_engine::transactions::lag::ShareProgress;
+use broker_engine::transactions::log_ranges::log_ranges;
 use coord::group::GroupCoordinator;
 use coord::security::{Operation, ResourceType};
 use protocol::ErrorCode;
@@ -41,18 +42,15 @@ pub(crate) async fn handle(call: Call) -> HandlerResult {
 
 async fn describe<'a>(call: &Call, group: &RequestGroup<'a>) -> Result<Vec<Topic<'a>>, ErrorCode> {
     access::check_named_group(call, Operation::Describe, &group.group_id)?;
-    let summarize = |coordinator: &GroupCoordinator, name: &str| -> BTreeMap<_, _> {
-        let states = coordinator.share_states().for_group(name);
-        states
-            .map(|(id, state)| {
-                (id, (state.records.start(), state.leader_epoch, state.records.finished_count()))
-            })
-            .collect()
+    let summarize = |coordinator: &GroupCoordinator, name: &str| {
+        let epochs = coordinator.share_states().for_group(name).map(|(id, state)| (id, state.leader_epoch));
+        (epochs.collect::<BTreeMap<_, _>>(), ShareProgress::new(coordinator, name))
     };
-    let states = coordinate::read(call, &group.group_id, summarize).await?;
+    let (leader_epochs, progress) = coordinate::read(call, &group.group_id, summarize).await?;
+    let mut positions = progress.positions(&call.shard.image(), &group.group_id);
     let partitions_needing_lag = match &group.topics {
         _ if call.version == 0 => BTreeSet::new(),
-        None => states.keys().copied().collect(),
+        None => positions.keys().copied().collect(),
         Some(requested) => {
             let image = call.shard.image();
             let topics = requested.iter().filter_map(|requested| {
@@ -61,10 +59,14 @@ async fn describe<'a>(call: &Call, group: &RequestGroup<'a>) -> Result<Vec<Topic
             let ids = topics.flat_map(|(id, indexes)| {
                 indexes.iter().map(move |index| TopicIdPartition::new(id, PartitionId(*index)))
             });
-            ids.filter(|id| states.contains_key(id)).collect()
+            ids.filter(|id| positions.contains_key(id)).collect()
         }
     };
-    let end_offsets = lag::high_watermarks(&call.shard, partitions_needing_lag).await;
+    let logs = log_ranges(&call.shard, partitions_needing_lag).await;
+    // A partition without stored state is reported only if records are waiting in it.
+    positions.retain(|id, position| {
+        position.offset.is_some() || logs.get(id).is_some_and(|log| position.lag(*log) > 0)
+    });
     let image = call.shard.image();
     let topic = |topic_name: Cow<'a, str>, indexes: &[i32]| {
         let error = call.authorize(Operation::Describe, ResourceType::Topic, &topic_name).err();
@@ -72,14 +74,12 @@ async fn describe<'a>(call: &Call, group: &RequestGroup<'a>) -> Result<Vec<Topic
             image.topic(&topic_name).filter(|_| error.is_none()).map_or(Uuid::nil(), |topic| topic.id);
         let partitions = indexes.iter().map(|&partition_index| {
             let id = TopicIdPartition::new(topic_id, PartitionId(partition_index));
-            let (start_offset, leader_epoch, finished) = states.get(&id).copied().unwrap_or((-1, -1, 0));
-            let (lag, (error_code, error_message)) =
-                (end_offsets.get(&id).map_or(-1, |end| (end - finished).max(0)), error_fields(error));
+            let (position, (error_code, error_message)) = (positions.get(&id), error_fields(error));
             Partition {
                 partition_index,
-                start_offset,
-                leader_epoch: leader_epoch.max(0),
-                lag,
+                start_offset: position.and_then(|position| position.offset).unwrap_or(-1),
+                leader_epoch: leader_epochs.get(&id).map_or(0, |epoch| (*epoch).max(0)),
+                lag: position.zip(logs.get(&id)).map_or(-1, |(position, log)| position.lag(*log)),
                 error_code,
                 error_message,
                 ..Default::default()
@@ -93,7 +93,7 @@ async fn describe<'a>(call: &Call, group: &RequestGroup<'a>) -> Result<Vec<Topic
             .map(|requested| topic(requested.topic_name.clone(), &requested.partitions))
             .collect());
     }
-    let visible = by_topic(states.keys().map(|id| (*id, id.partition.0))).into_iter().filter_map(
+    let visible = by_topic(positions.keys().map(|id| (*id, id.partition.0))).into_iter().filter_map(
         |(topic_id, indexes)| {
             let name = &image.topic_by_id(topic_id)?.name;
             call.is_authorized(Operation::Describe, ResourceType::Topic, name)

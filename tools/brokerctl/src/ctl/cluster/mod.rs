@@ -45,7 +45,7 @@ A partition is listed if it is offline, under-replicated or being reassigned. LA
 behind the leader. The leader of the metadata quorum is the active controller; observers replicate the metadata log but do not vote.
 
 --check and --wait exit with code 1 if the quorum has no leader, a broker or voter is down, the quorum has two voters and an observer, \
-a partition is offline or under-replicated, a replica is damaged, a node has metadata that the quorum has lost, a broker has stray partitions, a broker rejects produce requests, tiered storage is failing, or a partition of __consumer_offsets has no working group coordinator. \
+a partition is offline or under-replicated, a replica is damaged, a node has metadata that the quorum has lost, a broker has stray partitions, a broker rejects produce requests, tiered storage is failing, a queue is blocked, or a partition of __consumer_offsets has no working group coordinator. \
 They need Describe on all topics, and Describe and DescribeConfigs on the cluster.";
 
 /// The interval between health checks with `--wait`.

@@ -7,6 +7,7 @@ use crate::client::{
 };
 use coord::health::{Member, Observation, PartitionProblems, Problem, ProblemKind};
 use coord::metadata::advertised::{Advertised, listener_problems};
+use protocol::client::text::printable;
 use protocol::error::ErrorCode;
 
 use super::super::log::damage_text;
@@ -20,6 +21,8 @@ pub(crate) struct BrokerProblems {
     pub produce_rejections: Vec<(i32, String)>,
     /// Brokers on which tiered storage is failing, with the reason.
     pub tiering_failures: Vec<(i32, String)>,
+    /// Brokers with share partitions that cannot write their dead letters, with the reason.
+    pub blocked_queues: Vec<(i32, String)>,
     /// Partitions of `__consumer_offsets` whose groups are not served.
     pub unavailable_coordinators: Vec<UnavailableCoordinator>,
     /// An authorization failure that hides a part of the cluster's state.
@@ -53,6 +56,9 @@ impl BrokerProblems {
                 }
                 rejection => {
                     broker_problems.strays.extend(client.stray_partitions(id)?.map(|count| (id, count)));
+                    broker_problems
+                        .blocked_queues
+                        .extend(client.blocked_queue(id, None)?.map(|cause| (id, cause)));
                     broker_problems.produce_rejections.extend(rejection?.map(|cause| (id, cause)));
                     broker_problems
                         .tiering_failures
@@ -77,6 +83,11 @@ impl BrokerProblems {
             rejections.map(|(broker, cause)| Problem::produce_rejected(*broker, cause)).collect();
         problems.extend(
             self.tiering_failures.iter().map(|(broker, cause)| Problem::tiering_failing(*broker, cause)),
+        );
+        problems.extend(
+            self.blocked_queues
+                .iter()
+                .map(|(broker, cause)| Problem::queue_blocked(*broker, &printable(cause))),
         );
         let mut by_cause: BTreeMap<(i32, i16), Vec<i32>> = BTreeMap::new();
         for UnavailableCoordinator { partition, broker, code } in &self.unavailable_coordinators {

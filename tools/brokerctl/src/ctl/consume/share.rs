@@ -65,7 +65,8 @@ struct ShareReader<'a> {
     printed: u64,
     fetch_records: u64,
     first_record_at: Option<Instant>,
-    idle_since: Option<Instant>,
+    /// Since when nothing was delivered, and the lag at that time.
+    idle_since: Option<(Instant, i64)>,
 }
 
 impl ShareReader<'_> {
@@ -78,7 +79,15 @@ impl ShareReader<'_> {
             }
 
             // Releasing now would redeliver the records immediately, until they reach the delivery limit.
-            let acknowledged = if self.args.release { Ok(()) } else { self.acknowledge(client) };
+            let acknowledged = match self.args.release {
+                true => {
+                    client.acknowledge_gaps(&mut self.consumer).or_else(|error| match error.is_retriable() {
+                        true => Ok(()),
+                        false => Err(error.into()),
+                    })
+                }
+                false => self.acknowledge(client),
+            };
             polled.and(acknowledged)?;
         }
         self.acknowledge(client)
@@ -90,6 +99,7 @@ impl ShareReader<'_> {
         let options =
             ShareFetchOptions { max_records: max_records as i32, record_limit: true, ..Default::default() };
         let (printed_before, mut started_at) = (self.printed, None);
+        let fetches_before = self.consumer.acquiring_fetches();
         let result = client.poll_share(&mut self.consumer, options, |delivery| {
             if self.args.count == Some(self.printed) {
                 return Ok(Acknowledgement::Release);
@@ -102,6 +112,9 @@ impl ShareReader<'_> {
         });
         if let Some(started_at) = started_at {
             self.fetch_records = next_fetch_records(self.printed - printed_before, started_at.elapsed());
+        } else if self.consumer.acquiring_fetches() > fetches_before {
+            // Offsets that compaction has removed count toward the fetch's limit.
+            self.fetch_records = next_fetch_records(self.fetch_records, Duration::ZERO);
         }
         match result {
             Err(ConsumeError::Client(error @ ClientError::NoLeader { .. })) if self.args.follow => {
@@ -144,7 +157,10 @@ impl ShareReader<'_> {
         let lags: Vec<_> =
             self.partitions.iter().filter_map(|partition| offsets.get(partition).lag).collect();
         let remaining = lags.iter().sum::<i64>() - if self.args.release { self.printed as i64 } else { 0 };
-        let has_timed_out = self.idle_since.get_or_insert_with(Instant::now).elapsed() >= IDLE_TIMEOUT;
+        // The lag also falls while the leader skips aborted or expired records.
+        self.idle_since.take_if(|(_, lag)| remaining < *lag);
+        let has_timed_out =
+            self.idle_since.get_or_insert((Instant::now(), remaining)).0.elapsed() >= IDLE_TIMEOUT;
         if has_timed_out && remaining > 0 {
             notice!(
                 "brokerctl: stopping at a lag of {remaining}; those records are locked, delayed, paused, assigned to other members, or waiting for their dead letters"

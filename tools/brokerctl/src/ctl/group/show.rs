@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write;
 
 use clap::Args;
+use protocol::client::lag::consumed_partitions;
 use protocol::client::text::printable;
 use protocol::error::ErrorCode;
 use serde_json::{Value, json};
@@ -93,8 +94,8 @@ pub(crate) fn describe(
 struct GroupReport {
     group: GroupDescription,
     committed: BTreeMap<TopicPartition, CommittedOffset>,
-    /// The log start and end offsets of each partition that has a stored offset or is assigned. `None` if the
-    /// partition was deleted or is offline.
+    /// The log start and end offsets of each partition that counts toward the lag. `None` if the partition
+    /// was deleted or is offline.
     logs: BTreeMap<TopicPartition, Option<LogRange>>,
     /// The number of offline partitions in `logs`. Their lag is unknown.
     leaderless: usize,
@@ -102,6 +103,8 @@ struct GroupReport {
     share_offsets: Option<ShareOffsets>,
     /// Set for a share group, if the principal may describe its configs.
     share_configs: Option<ShareConfigs>,
+    /// Why a share group cannot write its dead letters, according to each leader that reports it.
+    blocked: Vec<String>,
 }
 
 impl GroupReport {
@@ -114,11 +117,22 @@ impl GroupReport {
             configs => configs.transpose()?,
         };
         let stored = committed.keys().chain(share_offsets.iter().flat_map(|offsets| offsets.0.keys()));
-        let partitions: BTreeSet<TopicPartition> = stored.cloned().chain(group.assigned()).collect();
-        let partitions: Vec<TopicPartition> = partitions.into_iter().collect();
-        let names: BTreeSet<&str> = partitions.iter().map(|partition| partition.topic.as_str()).collect();
+        let stored = stored.map(|partition| (partition.topic.as_str(), partition.partition));
+        let names: BTreeSet<&str> =
+            stored.clone().map(|(topic, _)| topic).chain(group.subscribed_topics()).collect();
         let topics = client.topics_named(&names.into_iter().collect::<Vec<_>>())?;
+        let partition_count = |name: &str| topics.get(name).map_or(0, |topic| topic.partitions.len());
+        let partitions =
+            consumed_partitions(&group.protocol_type, group.subscribed_topics(), stored, partition_count);
+        let partitions: Vec<_> =
+            partitions.into_iter().map(|(topic, index)| TopicPartition::new(topic, index)).collect();
         let leaders = PartitionsByBroker::leaders(topics.values(), &partitions);
+        let mut blocked = Vec::new();
+        if share_configs.as_ref().is_some_and(|configs| configs.dead_letter_topic().is_some()) {
+            for leader in leaders.brokers() {
+                blocked.extend(client.blocked_queue(leader, Some(id))?);
+            }
+        }
         let ranges = client
             .on_leaders(leaders, async |client, leaders| client.log_ranges(leaders).await.complete())?;
         let is_leaderless = |partition: &&TopicPartition| {
@@ -130,15 +144,23 @@ impl GroupReport {
             let log = ranges.get(&partition).copied();
             (partition, log)
         });
-        Ok(GroupReport { group, committed, logs: logs.collect(), leaderless, share_offsets, share_configs })
+        Ok(GroupReport {
+            group,
+            committed,
+            logs: logs.collect(),
+            leaderless,
+            share_offsets,
+            share_configs,
+            blocked,
+        })
     }
 
-    /// Returns `None` if no offset is committed or the partition's log range is unknown.
+    /// Returns `None` if the lag is unknown.
     fn lag(&self, partition: &TopicPartition) -> Option<i64> {
         if let Some(offsets) = &self.share_offsets {
             return offsets.get(partition).lag;
         }
-        let committed = self.committed.get(partition)?.offset;
+        let committed = self.committed.get(partition).map(|committed| committed.offset);
         Some(self.logs.get(partition).copied().flatten()?.lag(committed))
     }
 
@@ -179,6 +201,7 @@ impl GroupReport {
             "members": self.group.members.iter().map(member).collect::<Vec<_>>(),
         });
         if let Some(configs) = &self.share_configs {
+            value["blocked"] = json!(self.blocked);
             value["configs"] =
                 configs.0.iter().map(|entry| (entry.name.clone(), json!(entry.value))).collect();
         }
@@ -206,6 +229,9 @@ impl GroupReport {
             write!(out, " (excluding {})", count_text(self.leaderless, "offline partition"))?;
         }
         writeln!(out)?;
+        for cause in &self.blocked {
+            writeln!(out, "blocked: {}", printable(cause))?;
+        }
         match &self.share_offsets {
             Some(offsets) => self.write_share_partitions(offsets, out)?,
             None => self.write_partitions(out)?,
@@ -319,6 +345,7 @@ mod tests {
         let group = GroupDescription {
             id: "g".to_owned(),
             kind: "consumer",
+            protocol_type: "consumer".to_owned(),
             state: "Reconciling".to_owned(),
             assignor: "uniform".to_owned(),
             epochs: Some((4, 4)),
@@ -343,6 +370,7 @@ mod tests {
             leaderless: 0,
             share_offsets: None,
             share_configs: None,
+            blocked: Vec::new(),
         }
     }
 
@@ -351,10 +379,10 @@ mod tests {
         let report = report();
         let lag = |partition| report.lag(&TopicPartition::new("t", partition));
         assert_eq!(lag(0), Some(5));
-        assert_eq!(lag(1), None, "nothing has been committed");
+        assert_eq!(lag(1), Some(5), "nothing has been committed");
         assert_eq!(lag(2), Some(4), "two of the records are gone");
         assert_eq!(lag(3), None, "the partition is gone");
-        assert_eq!(report.total_lag(), 9);
+        assert_eq!(report.total_lag(), 14);
     }
 
     #[test]
@@ -362,7 +390,7 @@ mod tests {
         let mut out = Vec::new();
         report().write(false, &mut out).expect("writing to a Vec cannot fail");
         let text = String::from_utf8(out).expect("text");
-        assert!(text.starts_with("group g   consumer   Reconciling   assignor uniform   epoch 4 (assignment 4)   coordinator 1   1 member   lag 9\n"), "{text}");
+        assert!(text.starts_with("group g   consumer   Reconciling   assignor uniform   epoch 4 (assignment 4)   coordinator 1   1 member   lag 14\n"), "{text}");
         assert!(text.contains("t:0,1 (target t:0)"), "{text}");
         assert_eq!(report().json()["partitions"][1]["member"], "m-1");
     }
