@@ -66,7 +66,10 @@ def metric_names(page: Page) -> Iterator[Outcome]:
     if page.path.parent.name == "reference" or page.path.name == "changelog.md":
         return
     known = {name for file in ("metrics.md", "settings.md") for name in re.findall(r"`(\w+)`", (REPO / "docs/reference" / file).read_text())}
-    for name in sorted(set(re.findall(r"(?<![\w:/^.])(?:broker|kafka)_\w*[a-z]\b(?![.*:])", page.text)) - NOT_METRICS):
+    first_cells = re.findall(r"(?m)^\|([^|]*)", page.text.partition("\n## Without a counterpart\n")[2])
+    absent = set(re.findall(r"`(\w+)`", "".join(first_cells)))
+    yield from (Outcome(name, "listed as without a counterpart, but it exists" if name in known else "") for name in sorted(absent))
+    for name in sorted(set(re.findall(r"(?<![\w:/^.])(?:broker|kafka)_\w*[a-z]\b(?![.*:])", page.text)) - NOT_METRICS - absent):
         yield Outcome(name, "" if known & {name, re.sub("_(sum|count)$", "", name)} else "no such metric or setting")
 
 

@@ -40,9 +40,9 @@ UNSCRAPED = {
 def names_in_sources() -> set[str]:
     """The metrics whose full name is a string literal. A new one that the workload does not trigger fails the generator."""
     sources = (path.read_text().split("#[cfg(test)]\nmod tests")[0] for path in REPO.glob("broker/*/src/**/*.rs"))
-    collectors = (text for text in sources if re.search(r"\.(gauge|counter|summary)\(", text))
-    # A literal that ends in `_metrics` is a prefix.
-    return {name for text in collectors for name in re.findall(r'"((?:broker|kafka|process)_\w+)(?<!_metrics)"', text)}
+    collectors = (text for text in sources if re.search(r"\.(gauge|counter|number|summary)\(", text))
+    prefixes = re.compile(r'(?:prefix:|PREFIX: &str =) "\w+"')
+    return {name for text in collectors for name in re.findall(r'"((?:broker|kafka|process)_\w+)"', prefixes.sub("", text))}
 
 
 def scrape(url: str, metrics: dict[str, Metric]) -> None:

@@ -15,13 +15,13 @@ METRIC_SECTIONS = {
     "Tiered storage": "^broker_(remote|restore)_",
     "Groups and queues": "group|^broker_share_",
     "Transactions": "transaction|last_stable",
-    "Replication": "replica(tion|manager|fetcher)|follower|read_replicas",
-    "Controller and cluster": "controller|_raft_|^broker_(cluster|node|link|quorum)",
+    "Replication": "replica(tion|manager|fetcher)|follower|read_replicas|_cluster_partition_",
+    "Controller and cluster": "controller|_raft|brokerstate|^broker_(cluster|node|link|quorum)",
     "ZooKeeper": "znode|zookeeper",
     "Schemas and HTTP": "^broker_(schema|http)_",
     "Client metrics": "^broker_client_",
-    "Connections and security": "socket_server|certificate|token|auth",
-    "Requests and topics": "request|topic",
+    "Connections and security": "socket_server|^broker_connections|certificate|token|auth",
+    "Requests and topics": "request|topic|fetch_session",
     "Storage": "_(log|journal|disk|cleaner|cache|cold|read_ahead|direct|retained|producer)_|append|segment|flush",
     "Process and shards": "",
 }
@@ -90,8 +90,9 @@ def metrics_page() -> Iterator[str]:
     yield ("Every metric of `/metrics` on the `admin` port; `broker_client_*` are on [`/metrics/clients`](../client-metrics.md). Some appear\n"
            "only while their feature is in use. A summary also has the label `quantile`, and the series `_sum` and `_count`.\n"
            "See [Monitoring](../monitor.md) for alerts and aggregation.")
-    for title, pattern in METRIC_SECTIONS.items():
-        section = {name: remaining.pop(name) for name in sorted(remaining) if re.search(pattern, name)}
+    derived = {name: remaining.pop(name) for name in sorted(remaining) if remaining[name].description.startswith("Derived from")}
+    sections = {title: {name: remaining.pop(name) for name in sorted(remaining) if re.search(pattern, name)} for title, pattern in METRIC_SECTIONS.items()}
+    for title, section in (sections | {"Aliases for the JMX exporter's names": derived}).items():
         yield f"## {title}"
         yield table(["metric", "type", "labels", "description"],
                     ([f"`{name}`", metric.kind, code_list(sorted(metric.labels)), metric.description] for name, metric in section.items()))

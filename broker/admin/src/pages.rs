@@ -1,13 +1,14 @@
 //! The routes of the admin port.
 
+use std::cell::RefCell;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use broker_config::ClientListener;
 use broker_config::console::Console;
 use broker_engine::controller::{CONTROLLER_SHARD, connectivity};
-use broker_runtime::memory;
-use broker_runtime::metrics::Samples;
+use broker_engine::metrics::UnattributedTraffic;
+use broker_runtime::metrics::{Samples, process};
 use broker_server::shard::scrape::MetricsSnapshot;
 use coord::health::{ExclusionReason, Problem};
 use hyper::Method;
@@ -15,6 +16,7 @@ use serde_json::json;
 use tokio::time::timeout;
 
 use crate::console;
+use crate::jmx::JmxNames;
 use broker_http::access::Port;
 use broker_http::files;
 use broker_http::guard::{admit_address, check_host, missing_token, passes_token_check};
@@ -33,6 +35,13 @@ const PROMETHEUS_TEXT: &str = "text/plain; version=0.0.4; charset=utf-8";
 const STREAM_BYTES_MIN: usize = 16 << 10;
 
 const INDEX: &str = "/metrics\n/metrics/clients\n/health/live\n/health/ready\n/v1/node\n/v1/shards\n";
+
+/// What `/metrics` keeps from one scrape to the next.
+#[derive(Default)]
+pub(crate) struct ScrapeState {
+    unattributed: RefCell<UnattributedTraffic>,
+    jmx_names: RefCell<JmxNames>,
+}
 
 fn wrong_method() -> Response {
     Response::text(405, "method not allowed; use GET or HEAD\n")
@@ -61,7 +70,7 @@ pub async fn probe(admin: &Admin, request: Request) -> Reply {
 }
 
 /// Routes a request on the admin port.
-pub async fn handle(admin: &Admin, mut request: Request) -> Reply {
+pub(crate) async fn handle(admin: &Admin, scrapes: &ScrapeState, mut request: Request) -> Reply {
     if request.path[0] == "health" {
         return probe(admin, request).await;
     }
@@ -88,7 +97,7 @@ pub async fn handle(admin: &Admin, mut request: Request) -> Reply {
     Reply::from(match path[..] {
         _ if request.method != Method::GET => wrong_method(),
         [""] => Response::text(200, INDEX),
-        ["metrics"] => with_shard_timeout(metrics(admin)).await.unwrap_or_else(unresponsive),
+        ["metrics"] => with_shard_timeout(metrics(admin, scrapes)).await.unwrap_or_else(unresponsive),
         ["metrics", "clients"] => return client_metrics(admin).await.unwrap_or_else(Reply::from),
         ["v1", "node"] => Response::json(&node(admin)),
         ["v1", "shards"] => with_shard_timeout(shards(admin)).await.unwrap_or_else(unresponsive),
@@ -133,17 +142,13 @@ async fn ready(admin: &Admin) -> Response {
     Response::text(200, text + &warning)
 }
 
-async fn metrics(admin: &Admin) -> Response {
+async fn metrics(admin: &Admin, scrapes: &ScrapeState) -> Response {
     let per_shard = admin.shards.call_all(broker_server::metrics::snapshot).await;
-    let mut samples = MetricsSnapshot::aggregate(per_shard, &admin.broker.config);
+    let mut samples =
+        MetricsSnapshot::aggregate(per_shard, &admin.broker.config, &mut scrapes.unattributed.borrow_mut());
     let uptime = admin.broker.started.elapsed().as_secs_f64();
     samples.gauge("broker_uptime_seconds", "Time since the broker started.", &[], uptime);
-    samples.gauge(
-        "process_resident_memory_bytes",
-        "Resident memory size in bytes.",
-        &[],
-        memory::resident_bytes() as f64,
-    );
+    process::collect(&mut samples);
     let labels = [("version", env!("CARGO_PKG_VERSION")), ("build", BUILD)];
     samples.gauge(
         "broker_build_info",
@@ -152,6 +157,7 @@ async fn metrics(admin: &Admin) -> Response {
         1.0,
     );
     add_http_metrics(admin, &mut samples);
+    scrapes.jmx_names.borrow_mut().derive(uptime, &mut samples);
     Response::new(200, PROMETHEUS_TEXT, samples.to_text())
 }
 

@@ -1,12 +1,15 @@
 //! Collects the metrics of a shard and all its components.
 
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use broker_engine::coordinators::leadership;
+use broker_engine::data::sessions::FetchSessions;
 use broker_engine::transactions::lag;
 use broker_engine::{controller, replication};
 use broker_runtime::clock;
-use broker_runtime::metrics::Samples;
+use broker_runtime::metrics::{Kind, Samples, process};
 use coord::group::GroupCoordinator;
 use coord::metadata::stats::broker_partition_stats;
 use coord::transaction::TransactionCoordinator;
@@ -14,8 +17,12 @@ use coord::znode::ZnodeCoordinator;
 use futures::future::LocalBoxFuture;
 use storage::TopicIdPartition;
 
+use crate::net::Net;
 use crate::shard::Shard;
 use crate::shard::scrape::MetricsSnapshot;
+
+/// The maximum number of client software versions that a shard reports. Clients choose these names.
+const SOFTWARE_SERIES_MAX: usize = 50;
 
 /// A shard's metrics, including those of topics and groups.
 pub fn snapshot(shard: &Rc<Shard>) -> LocalBoxFuture<'static, MetricsSnapshot> {
@@ -24,10 +31,13 @@ pub fn snapshot(shard: &Rc<Shard>) -> LocalBoxFuture<'static, MetricsSnapshot> {
         let mut collected = MetricsSnapshot::default();
         collect(&shard, &mut collected.samples);
         let config = &shard.broker.config;
-        if config.topic_metrics_max > 0
-            && let Some(store) = shard.store.get()
-        {
-            collected.topics = shard.metrics.topics.stats(&shard.image(), store.sizes().into_iter());
+        collected.traffic = shard.metrics.traffic();
+        if let Some(store) = shard.store.get() {
+            let sizes = store.sizes().into_iter();
+            let logs = sizes.filter_map(|(id, bytes)| Some((id, bytes, store.partition(&id)?.offsets())));
+            let (image, live) = (shard.image(), shard.live_config());
+            collected.topics =
+                shard.metrics.topics.stats(&image, shard.broker_id(), &live.topic_defaults, logs);
         }
         if config.group_metrics_max > 0 {
             let (lags, deleted) =
@@ -47,13 +57,54 @@ pub fn snapshot(shard: &Rc<Shard>) -> LocalBoxFuture<'static, MetricsSnapshot> {
     })
 }
 
+fn collect_client_software(shard: &Shard, net: &Net, samples: &mut Samples) {
+    const UNKNOWN: (&str, &str) = ("unknown", "unknown");
+    let (connections, listeners) = (net.connections(), &shard.broker.listeners);
+    // A listener without connections reports 0.
+    let mut counts: BTreeMap<_, u32> = (0..listeners.len()).map(|index| ((index, UNKNOWN), 0)).collect();
+    for connection in &connections {
+        let software =
+            connection.software.get().map_or(UNKNOWN, |software| (&software.name, &software.version));
+        *counts.entry((usize::from(connection.listener.0), software)).or_default() += 1;
+    }
+    let mut counts: Vec<_> = counts.into_iter().collect();
+    counts.sort_by_key(|(_, count)| Reverse(*count));
+    for (rank, ((listener, software), count)) in counts.into_iter().enumerate() {
+        let (name, version) = if rank < SOFTWARE_SERIES_MAX { software } else { ("other", "other") };
+        let labels = [
+            ("client_software_name", name),
+            ("client_software_version", version),
+            ("listener", &*listeners[listener].name),
+        ];
+        let help =
+            "Open client connections by listener and client software. Rare software counts as `other`.";
+        samples.gauge("broker_connections", help, &labels, f64::from(count));
+    }
+}
+
+fn collect_fetch_sessions(sessions: &FetchSessions, samples: &mut Samples) {
+    samples.gauge("broker_fetch_sessions", "Incremental fetch sessions.", &[], sessions.len() as f64);
+    let help = "Partitions in incremental fetch sessions.";
+    samples.gauge("broker_fetch_session_partitions", help, &[], sessions.cached_partitions() as f64);
+    let help = "Fetch sessions evicted to make room for others.";
+    samples.counter("broker_fetch_session_evictions_total", help, &[], sessions.evictions());
+}
+
 fn collect(shard: &Rc<Shard>, samples: &mut Samples) {
     let shard_label = shard.id.to_string();
     let labels = [("shard", shard_label.as_str())];
     shard.metrics.collect(&shard_label, samples);
     if let Some(net) = shard.net.get() {
         net.collect(&shard_label, samples);
+        collect_client_software(shard, net, samples);
     }
+    samples.number(
+        "broker_shard_cpu_seconds_total",
+        Kind::Counter,
+        "CPU time of the shard's thread, in seconds.",
+        &labels,
+        process::thread_cpu_time().as_secs_f64(),
+    );
     if let Some(store) = shard.store.get() {
         broker_engine::metrics::storage::collect(
             &shard_label,
@@ -80,6 +131,12 @@ fn collect(shard: &Rc<Shard>, samples: &mut Samples) {
             &[],
             shard.broker.share_sessions.count() as f64,
         );
+        samples.gauge(
+            "kafka_log_logmanager_offlinelogdirectorycount",
+            "Data directories that are offline or have failed.",
+            &[],
+            shard.broker.data_dirs.offline.len() as f64,
+        );
         shard.broker.clock.collect(samples);
         shard.oauth_keys.collect(samples);
         let partition_stats =
@@ -92,6 +149,7 @@ fn collect(shard: &Rc<Shard>, samples: &mut Samples) {
         replication::metrics::collect_lags(&shard_label, &**shard, samples);
         shard.cluster.collect(&shard_label, samples);
     }
+    collect_fetch_sessions(&shard.fetch_sessions.borrow(), samples);
     let mesh = shard.mesh.stats();
     samples.counter("broker_mesh_calls_total", "Calls made to other shards.", &labels, mesh.calls);
     samples.counter(

@@ -22,6 +22,7 @@ mod health;
 mod heartbeats;
 mod identities;
 mod internal_topics;
+mod jmx_names;
 mod lag;
 mod large_batches;
 mod leader_epochs;

@@ -185,6 +185,7 @@ impl<H: ControllerHost> Controller<H> {
             }
             let position = self.quorum.propose(encode_entry(&decision.records))?;
             (active_state.last_position, active_state.has_tenure) = (position, supports_tenures);
+            self.quorum.counters.count_unclean_elections(&active_state.image, &decision.records);
             if let Err(error) = active_state.image.replay_all(&decision.records) {
                 // The proposal cannot be withdrawn, and no node could replay it.
                 let error = ControllerError::Failed(error.to_string());

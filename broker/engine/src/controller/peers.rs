@@ -196,7 +196,10 @@ async fn send_all<H: ControllerHost>(
             }
         };
         let is_snapshot = message.is_snapshot();
-        let sent = link.send(vec![Bytes::from(message.encode())]).await;
+        let frame = Bytes::from(message.encode());
+        quorum.counters.sent_bytes.add(frame.len() as u64);
+        quorum.counters.requests.add(u64::from(!message.is_response()));
+        let sent = link.send(vec![frame]).await;
         if is_snapshot {
             quorum.on_snapshot_sent(link.peer(), sent.is_ok());
         }

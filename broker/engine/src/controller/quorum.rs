@@ -16,8 +16,8 @@ use bytes::Bytes;
 use coord::health::ExclusionReason;
 use coord::metadata::decode_entry;
 use coord::quorum::{
-    ConfirmedRead, LeaderChange, LogPosition, MemberChange, MemberStatus, Members, MessageError,
-    PersistRequest, QuorumConfig, QuorumError, QuorumMessage, QuorumNode, RecoveredState,
+    ConfirmedRead, JournalRecord, LeaderChange, LogPosition, MemberChange, MemberStatus, Members,
+    MessageError, PersistRequest, QuorumConfig, QuorumError, QuorumMessage, QuorumNode, RecoveredState,
 };
 use coord::recovery::{find_lost_topic, recoveries_before};
 use coord::types::BrokerId;
@@ -30,6 +30,7 @@ use super::apply::Stage;
 use super::config::millis;
 use super::host::{ControllerHost, QuorumEvent, fail};
 use super::journal::{JournalSize, decode_image};
+use super::metrics::QuorumCounters;
 use super::peers::Peers;
 use super::watched::Watched;
 use super::{ControllerError, format};
@@ -76,6 +77,7 @@ pub struct MessageOrigin {
 /// A caller that waits until an entry is committed or known to be lost.
 struct CommitWaiter {
     position: LogPosition,
+    since_ms: MonotonicMs,
     result_tx: oneshot::Sender<Result<u64, ControllerError>>,
 }
 
@@ -109,6 +111,9 @@ pub struct Quorum<H: ControllerHost> {
     is_verified: Watched<bool>,
     /// When each member last responded, unless its link has closed since.
     last_response_ms: RefCell<BTreeMap<BrokerId, MonotonicMs>>,
+    /// The candidate that this node has voted for in the current term.
+    pub(super) voted_for: Cell<BrokerId>,
+    pub(super) counters: QuorumCounters,
 }
 
 impl<H: ControllerHost> Quorum<H> {
@@ -149,6 +154,8 @@ impl<H: ControllerHost> Quorum<H> {
             has_lost_entries: Watched::default(),
             is_verified: Watched::default(),
             last_response_ms: RefCell::default(),
+            voted_for: Cell::new(recovered.hard_state.voted_for),
+            counters: QuorumCounters::default(),
         };
         Ok((Rc::new(quorum), persists))
     }
@@ -188,6 +195,7 @@ impl<H: ControllerHost> Quorum<H> {
             return true;
         }
         let from = sender.node;
+        self.counters.received_bytes.add(frame.len() as u64);
         let message = match QuorumMessage::decode(frame) {
             Ok(message) => message,
             Err(error) => {
@@ -197,6 +205,7 @@ impl<H: ControllerHost> Quorum<H> {
             }
         };
         if message.is_response() {
+            self.counters.responses.increment();
             if !self.has_expected_directory(sender) {
                 return true;
             }
@@ -378,6 +387,7 @@ impl<H: ControllerHost> Quorum<H> {
         let output = self.node.borrow_mut().output();
         for persist in output.persist {
             self.submitted.set(persist.number);
+            self.update_metrics(&persist);
             // The receiver is dropped only at shutdown, or after a journal failure, which stops the node.
             let _ = self.journal.send(persist);
         }
@@ -414,11 +424,27 @@ impl<H: ControllerHost> Quorum<H> {
         Ok(())
     }
 
+    fn update_metrics(&self, persist: &PersistRequest) {
+        let is_leader = self.node.borrow().leader() == self.me;
+        for record in &persist.records {
+            match record {
+                JournalRecord::HardState(state) => self.voted_for.set(state.voted_for),
+                // A rewrite repeats entries that have been counted.
+                JournalRecord::Entry(_) if persist.rewrites => {}
+                JournalRecord::Entry(_) if is_leader => self.counters.appended_entries.increment(),
+                JournalRecord::Entry(_) => self.counters.received_entries.increment(),
+                JournalRecord::Snapshot(_) => {}
+            }
+        }
+    }
+
     /// Completes the waiters for all entries up to `committed`.
     fn complete_waiters(&self, committed: LogPosition) {
         let mut waiters = self.waiters.borrow_mut();
         while waiters.front().is_some_and(|waiter| waiter.position.index <= committed.index) {
-            let CommitWaiter { position, result_tx } = waiters.pop_front().expect("checked above");
+            let CommitWaiter { position, since_ms, result_tx } = waiters.pop_front().expect("checked above");
+            self.counters.commits.increment();
+            self.counters.commit_time_ms.add((self.shard().now_ms() - since_ms).max(0) as u64);
             let is_lost = position.index == committed.index && position.term != committed.term;
             // The caller may have stopped waiting.
             let _ =
@@ -433,6 +459,7 @@ impl<H: ControllerHost> Quorum<H> {
         self.is_verified.set(node.is_verified() || node.last_index() <= 1);
         let current = LeaderChange { leader: node.leader(), term: node.term() };
         if self.leadership.set(current) {
+            self.counters.time_election(current.leader, self.shard().now_ms());
             self.shard().on_quorum_event(QuorumEvent::Leader(current));
             broker_log::info!(
                 leader = current.leader.0,
@@ -461,7 +488,8 @@ impl<H: ControllerHost> Quorum<H> {
         if self.last_committed().index >= position.index {
             let _ = result_tx.send(Ok(position.index));
         } else {
-            self.waiters.borrow_mut().push_back(CommitWaiter { position, result_tx });
+            let since_ms = self.shard().now_ms();
+            self.waiters.borrow_mut().push_back(CommitWaiter { position, since_ms, result_tx });
         }
         async move { result_rx.await.unwrap_or(Err(ControllerError::Stopped)) }
     }

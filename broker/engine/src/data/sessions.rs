@@ -208,6 +208,7 @@ pub struct FetchSessions {
     limits: SessionLimits,
     sessions: AHashMap<SessionId, Session>,
     cached_partitions: usize,
+    evictions: u64,
     /// Ids are `shard + n * shards`, so that they are unique across shards.
     next_id: SessionId,
     stride: SessionId,
@@ -218,7 +219,7 @@ impl FetchSessions {
     pub fn new(limits: SessionLimits, shard: usize, shards: usize) -> Self {
         let stride = SessionId::try_from(shards).expect("a machine has fewer than 2^31 cores");
         let first = SessionId::try_from(shard).expect("shard < shards") + stride;
-        Self { limits, sessions: AHashMap::new(), cached_partitions: 0, next_id: first, stride }
+        Self { limits, sessions: AHashMap::new(), cached_partitions: 0, evictions: 0, next_id: first, stride }
     }
 
     pub fn len(&self) -> usize {
@@ -232,6 +233,11 @@ impl FetchSessions {
     /// The number of cached partitions across all sessions.
     pub fn cached_partitions(&self) -> usize {
         self.cached_partitions
+    }
+
+    /// The number of sessions that were evicted to make room for others.
+    pub fn evictions(&self) -> u64 {
+        self.evictions
     }
 
     /// Determines which partitions a request reads. An error is the top-level code of an otherwise empty
@@ -357,6 +363,7 @@ impl FetchSessions {
                 return false;
             }
             self.remove(id);
+            self.evictions += 1;
         }
         true
     }

@@ -3,18 +3,23 @@
 //! - `commits`: journal commit latency;
 //! - `requests`: counts and latencies by request type;
 //! - `storage`: the statistics of a shard's store;
-//! - `topics`: per-topic counters;
+//! - `traffic`: bytes, records and requests, by topic and in total;
+//! - `partitions`: per-partition gauges;
+//! - `topics`: per-topic counters, and the selection of the topics and partitions to export;
 //! - `history`: recent throughput and latency, for the console.
 
 mod commits;
 pub mod history;
+mod partitions;
 pub mod requests;
 pub mod storage;
 pub mod topics;
+mod traffic;
 
 pub use commits::CommitMetrics;
 pub use requests::RequestMetrics;
 pub use topics::TopicCounters;
+pub use traffic::{Traffic, UnattributedTraffic};
 
 use broker_runtime::metrics::{Counter, Samples};
 
@@ -30,7 +35,11 @@ pub struct ShardMetrics {
     pub bytes_out: Counter,
     /// Records appended by producers.
     pub messages_in: Counter,
-    /// Bytes and records by topic.
+    /// Batches appended by producers.
+    pub appends: Counter,
+    /// Reads of a partition that returned records.
+    pub reads: Counter,
+    /// The traffic by topic.
     pub topics: TopicCounters,
     /// Failed produce requests, counted per partition.
     pub failed_produce_requests: Counter,
@@ -50,24 +59,24 @@ pub struct ShardMetrics {
 }
 
 impl ShardMetrics {
-    /// Adds the counters of this shard.
+    /// The traffic of all topics.
+    pub fn traffic(&self) -> Traffic {
+        Traffic {
+            bytes_in: self.bytes_in.get(),
+            bytes_out: self.bytes_out.get(),
+            messages_in: self.messages_in.get(),
+            appends: self.appends.get(),
+            reads: self.reads.get(),
+            failed_produce_requests: self.failed_produce_requests.get(),
+            failed_fetch_requests: self.failed_fetch_requests.get(),
+        }
+    }
+
+    /// Adds the counters of this shard, except for the traffic.
     pub fn collect(&self, shard: &str, samples: &mut Samples) {
         self.requests.collect(samples);
         self.commits.collect(shard, samples);
         let counters = [
-            ("bytesin", "Record bytes appended by producers.", &self.bytes_in),
-            ("bytesout", "Record bytes sent to consumers.", &self.bytes_out),
-            ("messagesin", "Records appended by producers.", &self.messages_in),
-            (
-                "failedproducerequests",
-                "Failed produce requests, counted per partition.",
-                &self.failed_produce_requests,
-            ),
-            (
-                "failedfetchrequests",
-                "Failed fetch requests, counted per partition.",
-                &self.failed_fetch_requests,
-            ),
             (
                 "producemessageconversions",
                 "Records converted from the message formats of producers older than Kafka 0.11.",

@@ -5,9 +5,15 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use broker_runtime::metrics::Samples;
+use coord::config::{TopicDefaults, replication_config};
+use coord::health::ReplicaCounts;
 use coord::metadata::MetadataImage;
-use storage::TopicIdPartition;
+use coord::types::BrokerId;
+use storage::{LogOffsets, TopicIdPartition};
 use uuid::Uuid;
+
+use super::partitions::{PartitionStats, PartitionTotals};
+use super::{Traffic, UnattributedTraffic};
 
 /// The maximum number of topics with counters on a shard. Further topics are not counted until a scrape has
 /// pruned deleted ones.
@@ -15,32 +21,23 @@ const TRACKED_TOPICS_MAX: usize = 20_000;
 
 /// A shard's traffic counters by topic id.
 #[derive(Debug, Default)]
-pub struct TopicCounters(RefCell<HashMap<Uuid, TopicTraffic, ahash::RandomState>>);
+pub struct TopicCounters(RefCell<HashMap<Uuid, Traffic, ahash::RandomState>>);
 
-/// The traffic of one topic since startup.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct TopicTraffic {
-    /// Record bytes appended by producers.
-    pub bytes_in: u64,
-    /// Record bytes sent to consumers.
-    pub bytes_out: u64,
-    /// Records appended by producers.
-    pub messages_in: u64,
-}
-
-/// A topic's traffic and size on one shard or broker.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+/// A topic's traffic and replicas on one shard or broker.
+#[derive(Debug, Default)]
 pub struct TopicStats {
-    traffic: TopicTraffic,
+    name: Arc<str>,
+    traffic: Traffic,
     size_bytes: u64,
+    partitions: Vec<PartitionStats>,
 }
 
-/// Statistics by topic name.
-pub type Topics = HashMap<Arc<str>, TopicStats, ahash::RandomState>;
+/// Statistics by topic id.
+pub type Topics = HashMap<Uuid, TopicStats, ahash::RandomState>;
 
 impl TopicCounters {
     /// Updates a topic's counters, unless too many other topics are tracked.
-    pub fn count(&self, topic_id: Uuid, count: impl FnOnce(&mut TopicTraffic)) {
+    pub fn count(&self, topic_id: Uuid, count: impl FnOnce(&mut Traffic)) {
         let mut by_topic = self.0.borrow_mut();
         if let Some(traffic) = by_topic.get_mut(&topic_id) {
             count(traffic);
@@ -50,36 +47,46 @@ impl TopicCounters {
     }
 
     /// Returns the statistics of all topics with partitions or traffic on this shard, and prunes the counters
-    /// of deleted topics.
+    /// of deleted topics. `logs` has the size and offsets of each replica.
     pub fn stats(
         &self,
         image: &MetadataImage,
-        sizes: impl Iterator<Item = (TopicIdPartition, u64)>,
+        broker: BrokerId,
+        defaults: &TopicDefaults,
+        logs: impl Iterator<Item = (TopicIdPartition, u64, LogOffsets)>,
     ) -> Topics {
-        let mut by_id: HashMap<Uuid, TopicStats, ahash::RandomState> = HashMap::default();
-        for (partition, size_bytes) in sizes {
-            by_id.entry(partition.topic_id).or_default().size_bytes += size_bytes;
+        let mut topics = Topics::default();
+        for (id, size_bytes, offsets) in logs {
+            let Some(topic) = image.topic_by_id(id.topic_id) else { continue };
+            let replicas =
+                topic.partition(id.partition).filter(|state| state.leader == broker).map(|state| {
+                    let min_insync_replicas =
+                        replication_config(&topic.configs, defaults).min_insync_replicas;
+                    ReplicaCounts::from_partition(state, min_insync_replicas, image.format_version())
+                });
+            let stats = topics.entry(topic.id).or_insert_with(|| TopicStats::new(&topic.name));
+            stats.size_bytes += size_bytes;
+            stats.partitions.push(PartitionStats { index: id.partition, size_bytes, offsets, replicas });
         }
         self.0.borrow_mut().retain(|topic_id, traffic| {
-            let is_known = image.topic_by_id(*topic_id).is_some();
-            if is_known {
-                by_id.entry(*topic_id).or_default().traffic = *traffic;
-            }
-            is_known
+            let Some(topic) = image.topic_by_id(*topic_id) else { return false };
+            topics.entry(topic.id).or_insert_with(|| TopicStats::new(&topic.name)).traffic = *traffic;
+            true
         });
-        let named = by_id
-            .into_iter()
-            .filter_map(|(id, stats)| Some((Arc::clone(&image.topic_by_id(id)?.name), stats)));
-        named.collect()
+        topics
     }
 }
 
 impl TopicStats {
-    fn add(&mut self, other: &TopicStats) {
-        self.traffic.bytes_in += other.traffic.bytes_in;
-        self.traffic.bytes_out += other.traffic.bytes_out;
-        self.traffic.messages_in += other.traffic.messages_in;
+    fn new(name: &Arc<str>) -> Self {
+        TopicStats { name: Arc::clone(name), ..TopicStats::default() }
+    }
+
+    fn add(&mut self, other: TopicStats) {
+        self.name = other.name;
+        self.traffic.merge(&other.traffic);
         self.size_bytes += other.size_bytes;
+        self.partitions.extend(other.partitions);
     }
 
     /// The key by which topics are ranked for export.
@@ -90,20 +97,39 @@ impl TopicStats {
 
 /// Adds the topics of another shard.
 pub fn merge(all: &mut Topics, other: Topics) {
-    for (name, stats) in other {
-        all.entry(name).or_default().add(&stats);
+    for (id, stats) in other {
+        all.entry(id).or_default().add(stats);
     }
 }
 
-/// Adds samples for the `max_topics` topics with the most traffic.
-pub fn collect(topics: Topics, max_topics: usize, samples: &mut Samples) {
-    let omitted = topics.len().saturating_sub(max_topics);
+/// Adds samples for the `limit` topics with the most traffic, and for at most `limit` of their partitions.
+/// The others are summed in series without that label, so that alerts on a sum miss nothing.
+pub fn collect(
+    topics: Topics,
+    total: &Traffic,
+    limit: usize,
+    unattributed: &mut UnattributedTraffic,
+    samples: &mut Samples,
+) {
     let mut topics: Vec<_> = topics.into_iter().collect();
-    topics.sort_unstable_by(|(name_a, a), (name_b, b)| {
-        b.rank_key().cmp(&a.rank_key()).then_with(|| name_a.cmp(name_b))
-    });
-    for (name, TopicStats { traffic, size_bytes }) in topics.into_iter().take(max_topics) {
-        let labels = [("topic", &*name)];
+    topics
+        .sort_unstable_by(|(_, a), (_, b)| b.rank_key().cmp(&a.rank_key()).then_with(|| a.name.cmp(&b.name)));
+    let ranked: Vec<_> = topics.iter().map(|(id, topic)| (*id, topic.traffic)).collect();
+    unattributed.collect(total, &ranked, limit, samples);
+    let (exported, omitted) = topics.split_at(limit.min(topics.len()));
+    if !omitted.is_empty() {
+        PartitionTotals::of(omitted.iter().flat_map(|(_, topic)| &topic.partitions)).collect(&[], samples);
+    }
+    let mut partitions_left = limit;
+    for (_, TopicStats { name, traffic, size_bytes, partitions }) in exported {
+        let labels = [("topic", &**name)];
+        if partitions.len() <= partitions_left {
+            partitions_left -= partitions.len();
+            partitions.iter().for_each(|partition| partition.collect(name, samples));
+        } else {
+            PartitionTotals::of(partitions).collect(&labels, samples);
+        }
+        traffic.collect_topic(name, samples);
         for (metric, help, value) in [
             ("bytes_in", "Record bytes appended to the topic by producers.", traffic.bytes_in),
             ("bytes_out", "Record bytes sent to the topic's consumers.", traffic.bytes_out),
@@ -115,14 +141,14 @@ pub fn collect(topics: Topics, max_topics: usize, samples: &mut Samples) {
             "broker_topic_size_bytes",
             "Size of the topic's logs on this broker, in bytes.",
             &labels,
-            size_bytes as f64,
+            *size_bytes as f64,
         );
     }
     samples.gauge(
         "broker_topic_metrics_left_out",
         "Topics without per-topic metrics because of topic_metrics_max.",
         &[],
-        omitted as f64,
+        omitted.len() as f64,
     );
 }
 
@@ -132,8 +158,9 @@ mod tests {
 
     fn topics(all: &[(&str, u64, u64)]) -> Topics {
         let stats = |(name, bytes_in, size_bytes): &(&str, u64, u64)| {
-            let traffic = TopicTraffic { bytes_in: *bytes_in, ..TopicTraffic::default() };
-            (Arc::from(*name), TopicStats { traffic, size_bytes: *size_bytes })
+            let traffic = Traffic { bytes_in: *bytes_in, ..Traffic::default() };
+            let stats = TopicStats { traffic, size_bytes: *size_bytes, ..TopicStats::new(&Arc::from(*name)) };
+            (Uuid::from_u128(name.as_bytes()[0].into()), stats)
         };
         all.iter().map(stats).collect()
     }
@@ -143,7 +170,7 @@ mod tests {
         let mut all = topics(&[("a", 10, 1), ("b", 9, 1), ("idle", 0, 7)]);
         merge(&mut all, topics(&[("b", 9, 2), ("c", 11, 0)]));
         let mut samples = Samples::default();
-        collect(all, 2, &mut samples);
+        collect(all, &Traffic::default(), 2, &mut UnattributedTraffic::default(), &mut samples);
         let text = samples.to_text();
         assert!(text.contains("broker_topic_bytes_in_total{topic=\"b\"} 18\n"), "{text}");
         assert!(text.contains("broker_topic_size_bytes{topic=\"b\"} 3\n"), "{text}");
@@ -158,7 +185,11 @@ mod tests {
             counters.count(Uuid::from_u128(topic), |traffic| traffic.bytes_in += 1);
         }
         assert_eq!(counters.0.borrow().len(), TRACKED_TOPICS_MAX);
-        assert!(counters.stats(&MetadataImage::new(), std::iter::empty()).is_empty());
+        assert!(
+            counters
+                .stats(&MetadataImage::new(), BrokerId(1), &TopicDefaults::default(), std::iter::empty())
+                .is_empty()
+        );
         assert!(counters.0.borrow().is_empty());
     }
 }

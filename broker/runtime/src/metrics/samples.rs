@@ -14,11 +14,36 @@ pub struct Samples {
     families: BTreeMap<String, Family>,
 }
 
+/// The Prometheus type of a metric.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Kind {
+    Counter,
+    Gauge,
+    Summary,
+}
+
+/// The names and unescaped values of a series' labels.
+type Labels = Vec<(String, String)>;
+
+/// One value of a counter or gauge.
+#[derive(Debug, Clone, Copy)]
+pub struct Series<'a> {
+    labels: &'a Labels,
+    pub value: f64,
+}
+
+impl Series<'_> {
+    /// The value of a label. As in PromQL, a missing one is empty.
+    pub fn label(&self, name: &str) -> &str {
+        self.labels.iter().find(|(label, _)| label == name).map_or("", |(_, value)| value)
+    }
+}
+
 #[derive(Debug)]
 struct Family {
-    kind: &'static str,
-    help: &'static str,
-    values: BTreeMap<String, Value>,
+    kind: Kind,
+    help: String,
+    values: BTreeMap<Labels, Value>,
 }
 
 #[derive(Debug)]
@@ -28,14 +53,19 @@ enum Value {
 }
 
 impl Samples {
-    /// Adds to a counter; its name ends in `_total`.
+    /// Adds to a counter. Its name ends in `_total`, unless Kafka's does not.
     pub fn counter(&mut self, name: &str, help: &'static str, labels: &[(&str, &str)], value: u64) {
-        self.add(name, "counter", help, labels, Value::Number(value as f64));
+        self.number(name, Kind::Counter, help, labels, value as f64);
     }
 
     /// Adds to a gauge.
     pub fn gauge(&mut self, name: &str, help: &'static str, labels: &[(&str, &str)], value: f64) {
-        self.add(name, "gauge", help, labels, Value::Number(value));
+        self.number(name, Kind::Gauge, help, labels, value);
+    }
+
+    /// Adds to a counter or a gauge.
+    pub fn number(&mut self, name: &str, kind: Kind, help: &str, labels: &[(&str, &str)], value: f64) {
+        self.add(name, kind, help, labels, Value::Number(value));
     }
 
     /// Adds a histogram's count, sum and quantiles. `unit` is the factor that converts its values to the
@@ -48,28 +78,36 @@ impl Samples {
         histogram: &Histogram,
         unit: f64,
     ) {
-        self.add(name, "summary", help, labels, Value::Summary { histogram: histogram.clone(), unit });
+        self.add(name, Kind::Summary, help, labels, Value::Summary { histogram: histogram.clone(), unit });
     }
 
-    fn add(
-        &mut self,
-        name: &str,
-        kind: &'static str,
-        help: &'static str,
-        labels: &[(&str, &str)],
-        value: Value,
-    ) {
-        let mut text = String::new();
-        for (label, value) in labels {
-            let value = escape_label(value);
-            let _ = write!(text, "{}{label}=\"{value}\"", if text.is_empty() { "" } else { "," });
-        }
+    fn add(&mut self, name: &str, kind: Kind, help: &str, labels: &[(&str, &str)], value: Value) {
         let family = self.families.entry(name.to_owned()).or_insert_with(|| Family {
             kind,
-            help,
+            help: help.to_owned(),
             values: BTreeMap::new(),
         });
-        family.merge(text, value);
+        family
+            .merge(labels.iter().map(|&(label, text)| (label.to_owned(), text.to_owned())).collect(), value);
+    }
+
+    /// The type of a metric, if it has been added.
+    pub fn kind(&self, name: &str) -> Option<Kind> {
+        self.families.get(name).map(|family| family.kind)
+    }
+
+    /// The values of a counter or gauge.
+    pub fn series<'a>(&'a self, name: &str) -> impl Iterator<Item = Series<'a>> + use<'a> {
+        let values = self.families.get(name).into_iter().flat_map(|family| &family.values);
+        values.filter_map(|(labels, value)| match value {
+            Value::Number(value) => Some(Series { labels, value: *value }),
+            Value::Summary { .. } => None,
+        })
+    }
+
+    /// The sum over all labels of a counter or gauge, if it has been added.
+    pub fn sum(&self, name: &str) -> Option<f64> {
+        self.series(name).map(|series| series.value).reduce(|sum, value| sum + value)
     }
 
     /// Adds all values of another shard.
@@ -86,8 +124,14 @@ impl Samples {
     pub fn to_text(&self) -> String {
         let mut text = String::new();
         for (name, family) in &self.families {
-            let _ = writeln!(text, "# HELP {name} {}\n# TYPE {name} {}", family.help, family.kind);
+            let kind = match family.kind {
+                Kind::Counter => "counter",
+                Kind::Gauge => "gauge",
+                Kind::Summary => "summary",
+            };
+            let _ = writeln!(text, "# HELP {name} {}\n# TYPE {name} {kind}", family.help);
             for (labels, value) in &family.values {
+                let labels = &render_labels(labels);
                 match value {
                     Value::Number(number) if labels.is_empty() => writeln!(text, "{name} {number}"),
                     Value::Number(number) => writeln!(text, "{name}{{{labels}}} {number}"),
@@ -100,6 +144,15 @@ impl Samples {
         }
         text
     }
+}
+
+fn render_labels(labels: &Labels) -> String {
+    let mut text = String::new();
+    for (label, value) in labels {
+        let separator = if text.is_empty() { "" } else { "," };
+        let _ = write!(text, "{separator}{label}=\"{}\"", escape_label(value));
+    }
+    text
 }
 
 /// The line feed is the only control character that the format can escape. The others become text such as
@@ -126,7 +179,7 @@ fn write_summary(
 }
 
 impl Family {
-    fn merge(&mut self, labels: String, value: Value) {
+    fn merge(&mut self, labels: Labels, value: Value) {
         use std::collections::btree_map::Entry;
         match (self.values.entry(labels), value) {
             (Entry::Vacant(slot), value) => {

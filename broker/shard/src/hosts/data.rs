@@ -59,10 +59,12 @@ impl AppendHost for Shard {
     fn count_received(&self, id: &TopicIdPartition, records: u64, bytes: u64) {
         self.metrics.messages_in.add(records);
         self.metrics.bytes_in.add(bytes);
+        self.metrics.appends.increment();
         if self.broker.config.topic_metrics_max > 0 {
             self.metrics.topics.count(id.topic_id, |topic| {
                 topic.messages_in += records;
                 topic.bytes_in += bytes;
+                topic.appends += 1;
             });
         }
     }

@@ -169,6 +169,7 @@ pub struct Net {
 #[derive(Debug, Default)]
 pub(super) struct NetCounters {
     pub accepted: Counter,
+    pub closed: Counter,
     pub rejected: Counter,
     pub moved_away: Counter,
     pub moved_here: Counter,
@@ -303,6 +304,7 @@ impl Net {
     }
 
     pub(super) fn unregister(&self, connection: &Connection) {
+        self.counters.closed.increment();
         self.release(connection);
         self.remove(connection);
     }
@@ -337,6 +339,11 @@ impl Net {
     /// The number of open connections on this shard.
     pub fn connection_count(&self) -> usize {
         self.connections.borrow().len()
+    }
+
+    /// The open connections of this shard.
+    pub fn connections(&self) -> Vec<Rc<Connection>> {
+        self.connections.borrow().values().cloned().collect()
     }
 
     /// Periodically closes idle and stalled connections. Spawn it once.
@@ -417,6 +424,7 @@ impl Net {
         }
         let counters = [
             ("connection_creation", "Connections accepted.", &self.counters.accepted),
+            ("connection_close", "Connections closed.", &self.counters.closed),
             (
                 "connection_refused",
                 "Connections rejected because of max.connections, max.connections.per.ip, the open file limit or shutdown.",

@@ -341,13 +341,21 @@ fn record_metrics(shard: &Shard, plan: &FetchPlan, results: &[ReadResult]) {
     let failed = results.iter().filter(|result| result.error != ErrorCode::NONE).count();
     shard.metrics.failed_fetch_requests.add(failed as u64);
     shard.metrics.bytes_out.add(results.iter().map(|result| result.bytes as u64).sum());
+    shard.metrics.reads.add(results.iter().filter(|result| result.bytes > 0).count() as u64);
     if shard.config().topic_metrics_max == 0 {
         return;
     }
     let image = shard.image();
-    for (partition, result) in plan.partitions.iter().zip(results).filter(|(_, result)| result.bytes > 0) {
-        if let Ok(topic) = partitions::find_topic(&image, topic_name(&partition.topic)) {
-            shard.metrics.topics.count(topic.id, |topic| topic.bytes_out += result.bytes as u64);
+    for (partition, result) in plan.partitions.iter().zip(results) {
+        let (has_records, has_failed) = (result.bytes > 0, result.error != ErrorCode::NONE);
+        if (has_records || has_failed)
+            && let Ok(topic) = partitions::find_topic(&image, topic_name(&partition.topic))
+        {
+            shard.metrics.topics.count(topic.id, |topic| {
+                topic.bytes_out += result.bytes as u64;
+                topic.reads += u64::from(has_records);
+                topic.failed_fetch_requests += u64::from(has_failed);
+            });
         }
     }
 }

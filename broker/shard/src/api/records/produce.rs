@@ -96,8 +96,9 @@ pub(crate) async fn handle(mut call: Call) -> HandlerResult {
     if let Some(conversion) = conversion {
         conversion.apply_failures(&mut results);
     }
-    let failed = results.iter().filter(|result| result.is_err()).count();
-    call.shard.metrics.failed_produce_requests.add(failed as u64);
+    if results.iter().any(Result::is_err) {
+        count_failures(&call, &response, &names, &results);
+    }
     if !wait_until_durable {
         return match results.into_iter().find_map(Result::err) {
             Some(failure) => Err(acks_zero_error(&failure)),
@@ -106,6 +107,22 @@ pub(crate) async fn handle(mut call: Call) -> HandlerResult {
     }
     fill_response(&call, &mut response, &names, results);
     call.respond(&response)
+}
+
+#[cold]
+fn count_failures(call: &Call, response: &ProduceResponse<'_>, names: &[Arc<str>], results: &[AppendResult]) {
+    let (image, metrics, mut results) = (call.shard.image(), &call.shard.metrics, results.iter());
+    for (position, row) in response.responses.iter().enumerate() {
+        let of_topic = results.by_ref().take(row.partition_responses.len());
+        let failed = of_topic.filter(|result| result.is_err()).count() as u64;
+        metrics.failed_produce_requests.add(failed);
+        let name = topic_name(call.version, names.get(position).map_or("", |name| name), row.topic_id);
+        if call.shard.broker.config.topic_metrics_max > 0
+            && let Ok(topic) = partitions::find_topic(&image, name)
+        {
+            metrics.topics.count(topic.id, |topic| topic.failed_produce_requests += failed);
+        }
+    }
 }
 
 /// With acks=0, closing the connection is the only way to report an error.

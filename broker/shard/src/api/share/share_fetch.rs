@@ -226,6 +226,9 @@ fn fill_partition(
 ) {
     (row.error_code, row.error_message) = error_fields(result.as_ref().err().copied());
     let Ok(Delivery { acquired, slices, .. }) = result else {
+        if shard.config().topic_metrics_max > 0 && shard.image().topic_by_id(id.topic_id).is_some() {
+            shard.metrics.topics.count(id.topic_id, |topic| topic.failed_fetch_requests += 1);
+        }
         return shard.metrics.failed_fetch_requests.increment();
     };
     let range = |AcquiredRange { offsets, delivery_count }| AcquiredRecords {
@@ -238,8 +241,12 @@ fn fill_partition(
         (acquired.into_iter().map(range).collect(), Records::Shared(slices));
     let bytes = row.records.len() as u64;
     shard.metrics.bytes_out.add(bytes);
+    shard.metrics.reads.add(u64::from(bytes > 0));
     if shard.config().topic_metrics_max > 0 {
-        shard.metrics.topics.count(id.topic_id, |topic| topic.bytes_out += bytes);
+        shard.metrics.topics.count(id.topic_id, |topic| {
+            topic.bytes_out += bytes;
+            topic.reads += u64::from(bytes > 0);
+        });
     }
 }
 
