@@ -7,7 +7,7 @@ use std::time::Duration;
 use broker_config::ClientListener;
 use broker_config::console::Console;
 use broker_engine::controller::{CONTROLLER_SHARD, connectivity};
-use broker_engine::metrics::UnattributedTraffic;
+use broker_engine::metrics::TopicSeries;
 use broker_runtime::metrics::{Samples, process};
 use broker_server::shard::scrape::MetricsSnapshot;
 use coord::health::{ExclusionReason, Problem};
@@ -34,12 +34,12 @@ const PROMETHEUS_TEXT: &str = "text/plain; version=0.0.4; charset=utf-8";
 /// A snapshot of client metrics that takes at least this much memory is streamed.
 const STREAM_BYTES_MIN: usize = 16 << 10;
 
-const INDEX: &str = "/metrics\n/metrics/clients\n/health/live\n/health/ready\n/v1/node\n/v1/shards\n";
+const INDEX: &str =
+    "/metrics\n/metrics/clients\n/metrics/strimzi\n/health/live\n/health/ready\n/v1/node\n/v1/shards\n";
 
 /// What `/metrics` keeps from one scrape to the next.
 #[derive(Default)]
 pub(crate) struct ScrapeState {
-    unattributed: RefCell<UnattributedTraffic>,
     jmx_names: RefCell<JmxNames>,
 }
 
@@ -97,7 +97,10 @@ pub(crate) async fn handle(admin: &Admin, scrapes: &ScrapeState, mut request: Re
     Reply::from(match path[..] {
         _ if request.method != Method::GET => wrong_method(),
         [""] => Response::text(200, INDEX),
-        ["metrics"] => with_shard_timeout(metrics(admin, scrapes)).await.unwrap_or_else(unresponsive),
+        ["metrics"] | ["metrics", "strimzi"] => {
+            let series = if path.len() == 1 { TopicSeries::PerSecondMeters } else { TopicSeries::AllMeters };
+            with_shard_timeout(metrics(admin, scrapes, series)).await.unwrap_or_else(unresponsive)
+        }
         ["metrics", "clients"] => return client_metrics(admin).await.unwrap_or_else(Reply::from),
         ["v1", "node"] => Response::json(&node(admin)),
         ["v1", "shards"] => with_shard_timeout(shards(admin)).await.unwrap_or_else(unresponsive),
@@ -142,10 +145,9 @@ async fn ready(admin: &Admin) -> Response {
     Response::text(200, text + &warning)
 }
 
-async fn metrics(admin: &Admin, scrapes: &ScrapeState) -> Response {
+async fn metrics(admin: &Admin, scrapes: &ScrapeState, series: TopicSeries) -> Response {
     let per_shard = admin.shards.call_all(broker_server::metrics::snapshot).await;
-    let mut samples =
-        MetricsSnapshot::aggregate(per_shard, &admin.broker.config, &mut scrapes.unattributed.borrow_mut());
+    let mut samples = MetricsSnapshot::aggregate(per_shard, &admin.broker.config, series);
     let uptime = admin.broker.started.elapsed().as_secs_f64();
     samples.gauge("broker_uptime_seconds", "Time since the broker started.", &[], uptime);
     process::collect(&mut samples);

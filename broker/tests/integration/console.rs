@@ -35,7 +35,7 @@ fn the_root_serves_the_page_to_browsers_and_a_route_list_to_other_clients() {
     assert!(!text.contains("://"), "nothing is loaded from elsewhere");
     assert_eq!(
         broker.http_get("/").1,
-        "/metrics\n/metrics/clients\n/health/live\n/health/ready\n/v1/node\n/v1/shards\n"
+        "/metrics\n/metrics/clients\n/metrics/strimzi\n/health/live\n/health/ready\n/v1/node\n/v1/shards\n"
     );
     let etag = page.head.lines().find_map(|line| line.strip_prefix("etag: ")).expect("a tag").to_owned();
     let revalidated =

@@ -19,8 +19,7 @@ fn topic_and_partition_series_are_bounded_and_their_sums_are_complete() {
     }
     let text = broker.http_get("/metrics").1;
     for (series, expected) in [
-        (format!("{TOPICS}_messagesin_total{{topic=\"wide\"}}"), 100.0),
-        (format!("{TOPICS}_messagesin_total"), 1.0),
+        (format!("{TOPICS}_messagesin_total"), 111.0),
         (format!("{TOPICS}_messagesinpersec{{topic=\"narrow\"}}"), 10.0),
         (format!("{TOPICS}_messagesinpersec"), 111.0),
         ("kafka_log_log_logendoffset{topic=\"narrow\",partition=\"0\"}".to_owned(), 10.0),
@@ -41,12 +40,12 @@ fn requests_are_counted_by_topic() {
     brokerctl(&broker, "produce orders", "1\n");
     brokerctl(&broker, "consume orders --group billing --count 1", "");
     assert!(try_brokerctl(&broker, "produce orders", &"x".repeat(1000)).is_err());
-    let text = broker.http_get("/metrics").1;
+    let text = broker.http_get("/metrics/strimzi").1;
     let count = |meter: &str| value(&text, &format!("{TOPICS}_{meter}_total{{topic=\"orders\"}}"));
     assert_eq!(count("failedproducerequests"), Some(1.0), "{text}");
     assert_eq!(count("totalproducerequests"), Some(2.0));
     assert_eq!(count("totalfetchrequests"), Some(1.0));
-    assert_eq!(metric_sum(&text, &format!("{TOPICS}_failedproducerequests_total")), 1.0);
+    assert_eq!(value(&text, &format!("{TOPICS}_failedproducerequests_total")), Some(1.0));
     broker.terminate();
 }
 

@@ -162,7 +162,7 @@ def scraping(cluster: Cluster) -> Iterator[Prometheus]:
     (folder / "prometheus.yml").write_text(json.dumps({
         "global": {"scrape_interval": "1s", "evaluation_interval": "1s"},
         "rule_files": ["rules.yml"],
-        "scrape_configs": [{"job_name": "kafka", "static_configs": [{"targets": targets}]}],
+        "scrape_configs": [{"job_name": "kafka", "metrics_path": "/metrics/strimzi", "static_configs": [{"targets": targets}]}],
     }))
     command = ["prometheus", "--config.file=prometheus.yml", "--storage.tsdb.path=tsdb", f"--web.listen-address=127.0.0.1:{port}", "--log.level=warn"]
     with subprocess.Popen(command, cwd=folder) as process:

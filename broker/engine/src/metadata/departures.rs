@@ -1,7 +1,7 @@
 //! The brokers that were fenced a moment ago, which Metadata responses still list.
 //!
 //! librdkafka drops a broker that is no longer listed, and then waits forever for it if it is the cached
-//! coordinator of a group (librdkafka issue 5511). A stopping broker must first tell it that it no longer is.
+//! coordinator of a group (librdkafka issue 5511). A stopping broker must first respond with NOT_COORDINATOR.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;

@@ -19,7 +19,7 @@ mod traffic;
 pub use commits::CommitMetrics;
 pub use requests::RequestMetrics;
 pub use topics::TopicCounters;
-pub use traffic::{Traffic, UnattributedTraffic};
+pub use traffic::{TopicSeries, Traffic};
 
 use broker_runtime::metrics::{Counter, Samples};
 

@@ -13,7 +13,7 @@ use storage::{LogOffsets, TopicIdPartition};
 use uuid::Uuid;
 
 use super::partitions::{PartitionStats, PartitionTotals};
-use super::{Traffic, UnattributedTraffic};
+use super::{TopicSeries, Traffic};
 
 /// The maximum number of topics with counters on a shard. Further topics are not counted until a scrape has
 /// pruned deleted ones.
@@ -104,18 +104,11 @@ pub fn merge(all: &mut Topics, other: Topics) {
 
 /// Adds samples for the `limit` topics with the most traffic, and for at most `limit` of their partitions.
 /// The others are summed in series without that label, so that alerts on a sum miss nothing.
-pub fn collect(
-    topics: Topics,
-    total: &Traffic,
-    limit: usize,
-    unattributed: &mut UnattributedTraffic,
-    samples: &mut Samples,
-) {
+pub fn collect(topics: Topics, total: &Traffic, limit: usize, series: TopicSeries, samples: &mut Samples) {
     let mut topics: Vec<_> = topics.into_iter().collect();
     topics
         .sort_unstable_by(|(_, a), (_, b)| b.rank_key().cmp(&a.rank_key()).then_with(|| a.name.cmp(&b.name)));
-    let ranked: Vec<_> = topics.iter().map(|(id, topic)| (*id, topic.traffic)).collect();
-    unattributed.collect(total, &ranked, limit, samples);
+    total.collect(None, series, samples);
     let (exported, omitted) = topics.split_at(limit.min(topics.len()));
     if !omitted.is_empty() {
         PartitionTotals::of(omitted.iter().flat_map(|(_, topic)| &topic.partitions)).collect(&[], samples);
@@ -129,7 +122,7 @@ pub fn collect(
         } else {
             PartitionTotals::of(partitions).collect(&labels, samples);
         }
-        traffic.collect_topic(name, samples);
+        traffic.collect(Some(name), series, samples);
         for (metric, help, value) in [
             ("bytes_in", "Record bytes appended to the topic by producers.", traffic.bytes_in),
             ("bytes_out", "Record bytes sent to the topic's consumers.", traffic.bytes_out),
@@ -170,7 +163,7 @@ mod tests {
         let mut all = topics(&[("a", 10, 1), ("b", 9, 1), ("idle", 0, 7)]);
         merge(&mut all, topics(&[("b", 9, 2), ("c", 11, 0)]));
         let mut samples = Samples::default();
-        collect(all, &Traffic::default(), 2, &mut UnattributedTraffic::default(), &mut samples);
+        collect(all, &Traffic::default(), 2, TopicSeries::AllMeters, &mut samples);
         let text = samples.to_text();
         assert!(text.contains("broker_topic_bytes_in_total{topic=\"b\"} 18\n"), "{text}");
         assert!(text.contains("broker_topic_size_bytes{topic=\"b\"} 3\n"), "{text}");

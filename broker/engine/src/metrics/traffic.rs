@@ -1,13 +1,9 @@
 //! The traffic of topics, under the names of Kafka's `BrokerTopicMetrics`.
 //!
-//! Each meter has two families. In `NAME_total`, the series without a topic counts only what no other series
-//! does, so the family's sum is the broker's traffic. In `NAMEpersec`, it is the broker's traffic, as in
-//! Kafka.
-
-use std::collections::HashMap;
+//! Each meter has two families, `NAME_total` and `NAMEpersec`. As in Kafka, the series without a topic is the
+//! broker's traffic.
 
 use broker_runtime::metrics::Samples;
-use uuid::Uuid;
 
 const PREFIX: &str = "kafka_server_brokertopicmetrics";
 
@@ -21,8 +17,6 @@ const METERS: [(&str, &str); 7] = [
     ("totalfetchrequests", "Fetch requests that returned records or failed, counted per partition."),
     ("failedfetchrequests", "Failed fetch requests, counted per partition."),
 ];
-
-type Counts = [u64; METERS.len()];
 
 /// The traffic of a topic, a shard or the broker since startup.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -54,7 +48,7 @@ impl Traffic {
         self.failed_fetch_requests += other.failed_fetch_requests;
     }
 
-    fn counts(&self) -> Counts {
+    fn counts(&self) -> [u64; METERS.len()] {
         [
             self.bytes_in,
             self.bytes_out,
@@ -66,81 +60,23 @@ impl Traffic {
         ]
     }
 
-    /// Adds the series of one topic.
-    pub(super) fn collect_topic(&self, topic: &str, samples: &mut Samples) {
-        for suffix in ["_total", "persec"] {
-            collect_counts(suffix, &[("topic", topic)], self.counts(), samples);
-        }
-    }
-}
-
-fn collect_counts(suffix: &str, labels: &[(&str, &str)], counts: Counts, samples: &mut Samples) {
-    for ((name, help), count) in METERS.into_iter().zip(counts) {
-        samples.counter(&format!("{PREFIX}_{name}{suffix}"), help, labels, count);
-    }
-}
-
-/// The traffic that no topic's series has counted.
-///
-/// It accumulates from scrape to scrape. The plain difference between the total and the exported topics would
-/// jump whenever a topic is deleted or changes its rank, and `rate` would count that topic's history again.
-#[derive(Debug, Default)]
-pub struct UnattributedTraffic {
-    /// The counts of all topics at the previous scrape.
-    previous: HashMap<Uuid, Counts, ahash::RandomState>,
-    /// What the topics' series have counted.
-    attributed: Counts,
-    reported: Counts,
-}
-
-impl UnattributedTraffic {
-    /// Adds the series without a topic. Only the first `exported` of the `topics` have their own.
-    pub(super) fn collect(
-        &mut self,
-        total: &Traffic,
-        topics: &[(Uuid, Traffic)],
-        exported: usize,
-        samples: &mut Samples,
-    ) {
-        let previous = std::mem::take(&mut self.previous);
-        for (rank, (id, traffic)) in topics.iter().enumerate() {
-            let mut counts = previous.get(id).copied().unwrap_or_default();
-            for (meter, current) in traffic.counts().into_iter().enumerate() {
-                // Concurrent scrapes may finish out of order.
-                let increase = current.saturating_sub(counts[meter]);
-                counts[meter] += increase;
-                if rank < exported {
-                    self.attributed[meter] += increase;
-                }
+    /// Adds the series of one topic, or without a `topic` those of the broker.
+    pub(super) fn collect(&self, topic: Option<&str>, series: TopicSeries, samples: &mut Samples) {
+        let label = topic.map(|topic| ("topic", topic));
+        let has_total = topic.is_none() || series == TopicSeries::AllMeters;
+        for suffix in has_total.then_some("_total").into_iter().chain(["persec"]) {
+            for ((name, help), count) in METERS.into_iter().zip(self.counts()) {
+                samples.counter(&format!("{PREFIX}_{name}{suffix}"), help, label.as_slice(), count);
             }
-            self.previous.insert(*id, counts);
         }
-        for (meter, count) in total.counts().into_iter().enumerate() {
-            self.reported[meter] = self.reported[meter].max(count.saturating_sub(self.attributed[meter]));
-        }
-        collect_counts("_total", &[], self.reported, samples);
-        collect_counts("persec", &[], total.counts(), samples);
     }
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_topic_that_is_deleted_or_changes_its_rank_is_not_counted_again() {
-        let mut unattributed = UnattributedTraffic::default();
-        let traffic = |bytes_in| Traffic { bytes_in, ..Traffic::default() };
-        let mut scrape = |total, topics: &[(u128, u64)]| {
-            let topics: Vec<_> =
-                topics.iter().map(|(id, bytes)| (Uuid::from_u128(*id), traffic(*bytes))).collect();
-            let mut samples = Samples::default();
-            unattributed.collect(&traffic(total), &topics, 1, &mut samples);
-            samples.sum(&format!("{PREFIX}_bytesin_total"))
-        };
-        assert_eq!(scrape(110, &[(1, 100), (2, 10)]), Some(10.0));
-        assert_eq!(scrape(305, &[(2, 200), (1, 105)]), Some(15.0), "topic 2 replaces topic 1");
-        assert_eq!(scrape(300, &[(2, 195), (1, 105)]), Some(15.0), "an older scrape finishes late");
-        assert_eq!(scrape(305, &[(1, 105)]), Some(15.0), "topic 2 is deleted");
-    }
+/// The families that have a series per topic.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum TopicSeries {
+    /// Only `NAMEpersec`. Queries written for earlier releases expect one series in `NAME_total`.
+    PerSecondMeters,
+    /// Also `NAME_total`, as under Strimzi's rules.
+    AllMeters,
 }

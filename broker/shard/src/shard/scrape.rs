@@ -1,7 +1,7 @@
 //! One shard's contribution to a metrics scrape.
 
 use broker_config::Config;
-use broker_engine::metrics::{Traffic, UnattributedTraffic, topics};
+use broker_engine::metrics::{TopicSeries, Traffic, topics};
 use broker_engine::transactions::lag::{self, Lags};
 use broker_runtime::metrics::Samples;
 
@@ -19,11 +19,7 @@ pub struct MetricsSnapshot {
 
 impl MetricsSnapshot {
     /// Merges the snapshots of all shards into the broker's metrics.
-    pub fn aggregate(
-        snapshots: Vec<MetricsSnapshot>,
-        config: &Config,
-        unattributed: &mut UnattributedTraffic,
-    ) -> Samples {
+    pub fn aggregate(snapshots: Vec<MetricsSnapshot>, config: &Config, series: TopicSeries) -> Samples {
         let mut total = MetricsSnapshot::default();
         for shard in snapshots {
             total.samples.merge(shard.samples);
@@ -33,7 +29,7 @@ impl MetricsSnapshot {
             total.lags.extend(shard.lags);
         }
         let MetricsSnapshot { mut samples, traffic, topics, lags } = total;
-        topics::collect(topics, &traffic, config.topic_metrics_max as usize, unattributed, &mut samples);
+        topics::collect(topics, &traffic, config.topic_metrics_max as usize, series, &mut samples);
         if config.group_metrics_max > 0 {
             lag::collect(lags, config.group_metrics_max as usize, &mut samples);
         }

@@ -96,13 +96,13 @@ pub static BROKER_ALERTS: &[Alert] = &[
     ),
     alert(
         "ProduceRefused",
-        "sum without (topic) (rate(kafka_server_brokertopicmetrics_failedproducerequests_total[5m])) > 0",
+        "rate(kafka_server_brokertopicmetrics_failedproducerequests_total[5m]) > 0",
         "5m",
         "produce requests are failing",
     ),
     alert(
         "FetchRefused",
-        "sum without (topic) (rate(kafka_server_brokertopicmetrics_failedfetchrequests_total[5m])) > 0",
+        "rate(kafka_server_brokertopicmetrics_failedfetchrequests_total[5m]) > 0",
         "5m",
         "fetch requests are failing",
     ),

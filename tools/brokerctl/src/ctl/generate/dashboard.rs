@@ -62,7 +62,7 @@ pub static ROWS: &[(&str, &[Panel])] = &[
                 "Bytes in",
                 "Bps",
                 &[(
-                    "sum without (topic) (rate(kafka_server_brokertopicmetrics_bytesin_total{job=~\"$job\",instance=~\"$instance\"}[$__rate_interval]))",
+                    "rate(kafka_server_brokertopicmetrics_bytesin_total{job=~\"$job\",instance=~\"$instance\"}[$__rate_interval])",
                     "{{instance}}",
                 )],
             ),
@@ -70,7 +70,7 @@ pub static ROWS: &[(&str, &[Panel])] = &[
                 "Bytes out",
                 "Bps",
                 &[(
-                    "sum without (topic) (rate(kafka_server_brokertopicmetrics_bytesout_total{job=~\"$job\",instance=~\"$instance\"}[$__rate_interval]))",
+                    "rate(kafka_server_brokertopicmetrics_bytesout_total{job=~\"$job\",instance=~\"$instance\"}[$__rate_interval])",
                     "{{instance}}",
                 )],
             ),
@@ -78,7 +78,7 @@ pub static ROWS: &[(&str, &[Panel])] = &[
                 "Records in",
                 "cps",
                 &[(
-                    "sum without (topic) (rate(kafka_server_brokertopicmetrics_messagesin_total{job=~\"$job\",instance=~\"$instance\"}[$__rate_interval]))",
+                    "rate(kafka_server_brokertopicmetrics_messagesin_total{job=~\"$job\",instance=~\"$instance\"}[$__rate_interval])",
                     "{{instance}}",
                 )],
             ),
