@@ -117,7 +117,8 @@ mod tests {
     fn groups_and_points_are_bounded() {
         let (history, topics) = (LagHistory::default(), BTreeSet::new());
         (0..=MAX_GROUPS).for_each(|group| history.record(&group.to_string(), 1, &topics, group as i64));
-        assert_eq!((history.groups().len(), history.view("0", None, 1_000)), (MAX_GROUPS, None));
+        assert_eq!(history.groups().len(), MAX_GROUPS);
+        assert_eq!(history.view("0", None, 1_000), None);
         (1..=3_600).for_each(|second| history.record("g", 1, &topics, second * 1_000));
         assert_eq!(history.view("g", None, 3_600_000).unwrap().len(), 180);
     }
