@@ -26,6 +26,7 @@ const RECORDS_MAX: usize = 10_000;
 const ADMIN: &str = "
     ~ GET /metrics
     ~ GET /metrics/clients
+    ~ GET /metrics/strimzi
     ~ GET /v1/node
     ~ GET /v1/shards
     ~ GET /v1/login
@@ -58,12 +59,10 @@ fn produce(broker: &RunningBroker, compression: Compression, value: &[u8], heade
     let mut batch = BatchBuilder::new(BatchOptions { compression, ..BatchOptions::default() });
     batch.append(1, None, Some(value), &vec![RecordHeader { key: b"", value: None }; headers]);
     let batch = batch.build().unwrap();
-    // Retry, as any client would, while the broker prepares the segment for a batch larger than the journal.
-    wait_until(|| match crate::resilience::produce(&mut Client::new(broker), "secret", 1, &batch)[0].0 {
-        ErrorCode::NONE => true,
-        ErrorCode::KAFKA_STORAGE_ERROR => false,
-        error => panic!("{error:?}"),
-    });
+    assert_eq!(
+        crate::resilience::produce(&mut Client::new(broker), "secret", 1, &batch)[0].0,
+        ErrorCode::NONE
+    );
 }
 
 /// Connects from 127.0.0.`host` and sends `text`. A small receive buffer stalls the response.
