@@ -5,6 +5,7 @@
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
+use std::ops::RangeInclusive;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -18,7 +19,8 @@ use tokio::sync::oneshot;
 use super::append::{AppendOptions, AppendResult, PartitionAppend, try_append};
 use super::host::AppendHost;
 
-const RETRY_BACKOFF: Duration = Duration::from_millis(5);
+/// The backoff doubles within this range, because each attempt validates the batch again.
+const RETRY_BACKOFF: RangeInclusive<Duration> = Duration::from_millis(5)..=Duration::from_secs(1);
 /// How long after its arrival a batch is retried; below the clients' default request timeout.
 const TIMEOUT_MS: i64 = 20_000;
 
@@ -69,6 +71,7 @@ async fn retry_loop<H: AppendHost>(host: Rc<H>, id: TopicIdPartition) {
     let waiting = &host.append_queue().oversized.0;
     let next = || waiting.borrow_mut().get_mut(&id)?.pop_front();
     while let Some(WaitingBatch { append, options, deadline_ms, appended }) = next() {
+        let mut backoff = *RETRY_BACKOFF.start();
         let acknowledgment = loop {
             host.store().wait_for_capacity().await;
             let is_premature = Cell::new(false);
@@ -76,7 +79,8 @@ async fn retry_loop<H: AppendHost>(host: Rc<H>, id: TopicIdPartition) {
             if !is_premature.get() || host.now_ms() >= deadline_ms {
                 break attempt;
             }
-            host.sleep(RETRY_BACKOFF).await;
+            host.sleep(backoff).await;
+            backoff = (2 * backoff).min(*RETRY_BACKOFF.end());
         };
         drop(appended.send(acknowledgment.boxed_local()));
     }

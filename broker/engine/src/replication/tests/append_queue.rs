@@ -101,7 +101,7 @@ fn pipelined_batches_that_exceed_a_journal_file_need_no_retry_and_keep_their_ord
             append_all(&host, protocol::wire::Few::one(append), options)
         };
         let pipelined = [300_000, 10, 300_000, 300_000, 10].map(produce);
-        for _ in 0..20 {
+        for _ in 0..100 {
             cluster.advance_time(5);
             cluster.settle();
         }
