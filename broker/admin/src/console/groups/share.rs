@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use broker_runtime::join_all;
+use coord::security::{Operation, ResourceType};
 use kafka_client::GroupDescription;
 use serde_json::{Value, json};
 
@@ -24,9 +25,12 @@ pub(crate) async fn details(
     let configs = Operator::node(operator.admin).client().share_configs(&group.id).await?;
     let partitions: BTreeSet<_> = offsets.0.keys().cloned().chain(group.assigned()).collect();
     let view = operator.view().await?;
+    let may_see_causes = configs.dead_letter_topic().is_some()
+        && operator.caller.may(Operation::DescribeConfigs, ResourceType::Group, &group.id);
     let causes = kafka::leaders(&view, &partitions)
         .brokers()
         .into_iter()
+        .filter(|_| may_see_causes)
         .map(|leader| client.blocked_queue(leader, Some(&group.id)));
     let blocked: Vec<String> = join_all(causes).await.into_iter().flatten().flatten().collect();
     let page = page_request.page(&partitions);

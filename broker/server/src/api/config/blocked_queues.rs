@@ -5,6 +5,7 @@ use std::rc::Rc;
 
 use broker_engine::share::{BlockedPartition, ShareHost};
 use coord::config::ConfigResourceType;
+use coord::security::acl::CLUSTER_NAME;
 use coord::security::{Operation, ResourceType};
 use protocol::client::BLOCKED_QUEUE_CONFIG;
 use protocol::messages::describe_configs::{
@@ -14,11 +15,16 @@ use protocol::messages::describe_configs::{
 use crate::api::call::Call;
 use crate::shard::Shard;
 
-/// Returns the blocked partitions in order, or none unless the request names the pseudo-config.
+/// Returns the blocked partitions in order, or none unless the request names the pseudo-config for a resource
+/// whose configs the client may describe.
 pub(super) async fn collect(call: &Call, request: &DescribeConfigsRequest<'_>) -> Vec<BlockedPartition> {
-    let mut names =
-        request.resources.iter().filter_map(|resource| resource.configuration_keys.as_ref()).flatten();
-    if !names.any(|name| name == BLOCKED_QUEUE_CONFIG) {
+    let mut requested = request.resources.iter().filter(|resource| {
+        resource.configuration_keys.iter().flatten().any(|name| name == BLOCKED_QUEUE_CONFIG)
+    });
+    if !requested.any(|resource| match resource.resource_type == ConfigResourceType::Group.wire() {
+        true => call.is_authorized(Operation::DescribeConfigs, ResourceType::Group, &resource.resource_name),
+        false => call.is_authorized(Operation::DescribeConfigs, ResourceType::Cluster, CLUSTER_NAME),
+    }) {
         return Vec::new();
     }
     let shards =
@@ -46,6 +52,11 @@ pub(super) fn report(call: &Call, blocked: &[BlockedPartition], response: &mut D
         let Some(BlockedPartition { group, topic, partition, cause }) = blocked.first() else { continue };
         let may_name = result.resource_type == ConfigResourceType::Group.wire()
             || call.is_authorized(Operation::Describe, ResourceType::Group, group);
+        // The cause names the dead-letter topic and its owner, which are configs of the group.
+        let cause = match call.is_authorized(Operation::DescribeConfigs, ResourceType::Group, group) {
+            true => cause.as_str(),
+            false => "the cause needs DescribeConfigs on the group",
+        };
         let group = if may_name { format!("group '{group:.300}'") } else { "a group".to_owned() };
         let others = match blocked.len() - 1 {
             0 => String::new(),
