@@ -1,6 +1,6 @@
 //! Metric samples, which are collected on each shard, merged, and rendered in the Prometheus text format.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
 
 use protocol_text::escape::printable;
@@ -130,8 +130,13 @@ impl Samples {
                 Kind::Summary => "summary",
             };
             let _ = writeln!(text, "# HELP {name} {}\n# TYPE {name} {kind}", family.help);
+            let mut escaped = BTreeSet::new();
             for (labels, value) in &family.values {
                 let labels = &render_labels(labels);
+                // A control character and the text of its escape look alike, and series must be unique.
+                if labels.contains('\\') && !escaped.insert(labels.clone()) {
+                    continue;
+                }
                 match value {
                     Value::Number(number) if labels.is_empty() => writeln!(text, "{name} {number}"),
                     Value::Number(number) => writeln!(text, "{name}{{{labels}}} {number}"),
@@ -156,7 +161,7 @@ fn render_labels(labels: &Labels) -> String {
 }
 
 /// The line feed is the only control character that the format can escape. The others become text such as
-/// `\u{1b}`, which keeps series distinct.
+/// `\u{1b}`.
 fn escape_label(value: &str) -> String {
     let lines = value.split('\n').map(|line| printable(line).replace('\\', "\\\\").replace('"', "\\\""));
     lines.collect::<Vec<_>>().join("\\n")
