@@ -19,6 +19,8 @@ use super::log_ranges::{list_offsets, log_ranges};
 use crate::coordinators::host::CoordinatorHost;
 use crate::transactions::host::TransactionHost;
 
+const POSITIONS_PER_YIELD: usize = 1024;
+
 /// Lags in records, by group and topic.
 pub type Lags = BTreeMap<(String, String), u64>;
 /// The positions of one group.
@@ -139,26 +141,32 @@ async fn sum_by_topic<H: TransactionHost>(
     sums
 }
 
-/// Visits the selected groups. Yields between coordinators, so that the shard's other tasks can run.
+/// Visits the selected groups. Yields between groups, so that the shard's other tasks can run.
 async fn for_each_group<H: TransactionHost>(
     host: &Rc<H>,
     is_selected: &dyn Fn(&Group) -> bool,
     visit: &mut dyn FnMut(&str, Positions),
 ) {
+    let mut since_yield = 0;
     for partition in <H as CoordinatorHost<GroupCoordinator>>::coordinators(host).partitions() {
-        let has_groups = partition.inspect(|coordinator| {
-            let image = host.image();
-            for (id, group) in coordinator.groups().filter(|(_, group)| is_selected(group)) {
-                let positions = match group {
-                    Group::Share(_) => ShareProgress::new(coordinator, id).positions(&image, id),
-                    _ => consumer_positions(coordinator, &image, id, group),
-                };
-                visit(id, positions);
-            }
-            coordinator.group_count() > 0
+        let ids = partition.inspect(|coordinator| {
+            let selected = coordinator.groups().filter(|(_, group)| is_selected(group));
+            selected.map(|(id, _)| id.to_owned()).collect::<Vec<String>>()
         });
-        if has_groups == Some(true) {
-            runtime::yield_now().await;
+        for id in ids.into_iter().flatten() {
+            let positions = partition.inspect(|coordinator| {
+                Some(match coordinator.group(&id)? {
+                    Group::Share(_) => ShareProgress::new(coordinator, &id).positions(&host.image(), &id),
+                    group => consumer_positions(coordinator, &host.image(), &id, group),
+                })
+            });
+            let positions = positions.flatten().unwrap_or_default();
+            since_yield += 1 + positions.len();
+            visit(&id, positions);
+            if since_yield >= POSITIONS_PER_YIELD {
+                since_yield = 0;
+                runtime::yield_now().await;
+            }
         }
     }
 }

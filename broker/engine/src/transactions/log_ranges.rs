@@ -19,6 +19,7 @@ use protocol::messages::list_offsets::{
     ListOffsetsPartition, ListOffsetsPartitionResponse, ListOffsetsRequest, ListOffsetsResponse,
     ListOffsetsTopic, ListOffsetsTopicResponse,
 };
+use storage::data_dir::FormatVersion;
 use storage::{PartitionId, TopicIdPartition};
 
 use crate::transactions::host::TransactionHost;
@@ -127,6 +128,7 @@ async fn list_remote_offsets<H: TransactionHost>(
     };
     let topics = partitions.chunk_by(|a, b| a.topic_id == b.topic_id).filter_map(to_request_topic);
     let request = ListOffsetsRequest { replica_id: -1, topics: topics.collect(), ..Default::default() };
+    let format = image.format_version();
     drop(image);
     let pending =
         peers::send_request(host, leader, &request, VERSION, |response: ListOffsetsResponse<'_>| {
@@ -138,7 +140,7 @@ async fn list_remote_offsets<H: TransactionHost>(
                 offsets.extend(succeeded.map(|partition| {
                     (
                         TopicIdPartition::new(*topic_id, PartitionId(partition.partition_index)),
-                        reported_offset(partition, timestamp),
+                        reported_offset(partition, timestamp, format),
                     )
                 }));
             }
@@ -148,10 +150,12 @@ async fn list_remote_offsets<H: TransactionHost>(
     pending.await.unwrap_or_default()
 }
 
-/// Release 0.3.0 returns the high watermark for any timestamp, and does not echo the timestamp. Its logs
-/// count as starting at 0.
-fn reported_offset(response: &ListOffsetsPartitionResponse, timestamp: i64) -> i64 {
-    if timestamp == EARLIEST_TIMESTAMP && response.timestamp != timestamp { 0 } else { response.offset }
+/// Release 0.2.0 returns the high watermark for any timestamp, so its logs count as starting at 0. Format
+/// version 2 or an echoed timestamp rules that release out.
+fn reported_offset(response: &ListOffsetsPartitionResponse, timestamp: i64, format: FormatVersion) -> i64 {
+    let is_reliable =
+        timestamp != EARLIEST_TIMESTAMP || response.timestamp == timestamp || format >= FormatVersion::V2;
+    if is_reliable { response.offset } else { 0 }
 }
 
 /// Handles a ListOffsets request from another node's coordinator, for the partitions that this broker leads.
@@ -202,8 +206,13 @@ mod tests {
     fn the_high_watermark_of_an_older_node_is_not_taken_for_its_log_start_offset() {
         let older = ListOffsetsPartitionResponse { offset: 7, ..Default::default() };
         assert_eq!(
-            [EARLIEST_TIMESTAMP, LATEST_TIMESTAMP].map(|timestamp| reported_offset(&older, timestamp)),
+            [EARLIEST_TIMESTAMP, LATEST_TIMESTAMP].map(|timestamp| reported_offset(
+                &older,
+                timestamp,
+                FormatVersion::V1
+            )),
             [0, 7]
         );
+        assert_eq!(reported_offset(&older, EARLIEST_TIMESTAMP, FormatVersion::V2), 7);
     }
 }

@@ -5,6 +5,7 @@
 use std::cmp::Reverse;
 use std::time::{Duration, Instant};
 
+use broker_config::console::Console;
 use broker_runtime::clock::wall_clock_ms;
 use kafka_client::{GroupDescription, GroupListing};
 use serde_json::{Value, json};
@@ -32,7 +33,9 @@ pub(crate) async fn run_sampler(admin: &Admin) {
             admin.topics.expire();
             admin.schemas.expire();
         }
-        ticks = TICKS_PER_ROUND + run_round(admin).await.unwrap_or(0) / GROUPS_PER_EXTRA_TICK;
+        if admin.broker.config.console != Console::Off {
+            ticks = TICKS_PER_ROUND + run_round(admin).await.unwrap_or(0) / GROUPS_PER_EXTRA_TICK;
+        }
     }
 }
 

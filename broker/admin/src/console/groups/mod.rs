@@ -41,11 +41,14 @@ pub(crate) async fn list_for_topic(
     name: &str,
 ) -> Result<Response, Response> {
     const GROUP_BATCH_SIZE: usize = 500;
+    const POSITIONS_PER_BATCH: usize = 100_000;
     let (page_request, client, mut view) =
         (PageRequest::from_query(&request.query)?, operator.client(), operator.view().await?);
     view.topics = [operator.topic(name).await?].into();
     let (groups, mut rows) = (client.list_groups_on(&view.active_ids(), &[], &[]).await, Vec::new());
-    for batch in groups.found.chunks(GROUP_BATCH_SIZE) {
+    let batch_size =
+        (POSITIONS_PER_BATCH / view.topics[0].partitions.len().max(1)).clamp(1, GROUP_BATCH_SIZE);
+    for batch in groups.found.chunks(batch_size) {
         let mut lags = lag::fetch_lags(&client, &view, &batch.iter().collect::<Vec<_>>()).await;
         for group in batch {
             let mut lags = lags.remove(&group.id).unwrap_or_default();

@@ -63,9 +63,9 @@ async fn describe<'a>(call: &Call, group: &RequestGroup<'a>) -> Result<Vec<Topic
         }
     };
     let logs = log_ranges(&call.shard, partitions_needing_lag).await;
-    // A partition without stored state is reported only if records are waiting in it.
+    // A partition without stored state is reported only if records are, or may be, waiting in it.
     positions.retain(|id, position| {
-        position.offset.is_some() || logs.get(id).is_some_and(|log| position.lag(*log) > 0)
+        position.offset.is_some() || logs.get(id).map_or(call.version > 0, |log| position.lag(*log) > 0)
     });
     let image = call.shard.image();
     let topic = |topic_name: Cow<'a, str>, indexes: &[i32]| {
