@@ -103,7 +103,8 @@ def outdated_replica(case: Case) -> None:
     chunks = case.bucket.names("chunks/")
     current.kill()
     outdated.start()
-    wait_until("the catalog is offline", lambda: partition(broker, CATALOG).get("leader", 2) in (None, -1))
+    # Metadata responses drop a dead leader before the controller has fenced it, and until then no election is needed.
+    wait_until("the catalog is offline", lambda: broker.metric("kafka_controller_offline_partitions_count") > 0)
     run(broker, f"partition elect {CATALOG} --unclean")
     wait_until("the outdated replica leads", lambda: partition(broker, CATALOG).get("leader") == 1)
     case.check_records(broker, "t", records(0, 300), "after the election")
