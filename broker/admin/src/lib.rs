@@ -23,8 +23,8 @@ pub fn setup(client_metrics_jobs: Jobs) -> AdminPort {
         spawn(console::groups::history::run_sampler(admin));
         spawn(history::run_sampler(admin));
         spawn(client_metrics::run(Store::new(&admin.broker.config), client_metrics_jobs));
-        let scrapes: &_ = Box::leak(Box::default());
-        Box::new(move |request| pages::handle(admin, scrapes, request).boxed_local())
+        let jmx_names: &_ = Box::leak(Box::default());
+        Box::new(move |request| pages::handle(admin, jmx_names, request).boxed_local())
     });
     AdminPort { probes, console }
 }

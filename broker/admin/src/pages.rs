@@ -37,12 +37,6 @@ const STREAM_BYTES_MIN: usize = 16 << 10;
 const INDEX: &str =
     "/metrics\n/metrics/clients\n/metrics/strimzi\n/health/live\n/health/ready\n/v1/node\n/v1/shards\n";
 
-/// What `/metrics` keeps from one scrape to the next.
-#[derive(Default)]
-pub(crate) struct ScrapeState {
-    jmx_names: RefCell<JmxNames>,
-}
-
 fn wrong_method() -> Response {
     Response::text(405, "method not allowed; use GET or HEAD\n")
 }
@@ -70,7 +64,7 @@ pub async fn probe(admin: &Admin, request: Request) -> Reply {
 }
 
 /// Routes a request on the admin port.
-pub(crate) async fn handle(admin: &Admin, scrapes: &ScrapeState, mut request: Request) -> Reply {
+pub(crate) async fn handle(admin: &Admin, jmx_names: &RefCell<JmxNames>, mut request: Request) -> Reply {
     if request.path[0] == "health" {
         return probe(admin, request).await;
     }
@@ -99,7 +93,7 @@ pub(crate) async fn handle(admin: &Admin, scrapes: &ScrapeState, mut request: Re
         [""] => Response::text(200, INDEX),
         ["metrics"] | ["metrics", "strimzi"] => {
             let series = if path.len() == 1 { TopicSeries::PerSecondMeters } else { TopicSeries::AllMeters };
-            with_shard_timeout(metrics(admin, scrapes, series)).await.unwrap_or_else(unresponsive)
+            with_shard_timeout(metrics(admin, jmx_names, series)).await.unwrap_or_else(unresponsive)
         }
         ["metrics", "clients"] => return client_metrics(admin).await.unwrap_or_else(Reply::from),
         ["v1", "node"] => Response::json(&node(admin)),
@@ -145,7 +139,7 @@ async fn ready(admin: &Admin) -> Response {
     Response::text(200, text + &warning)
 }
 
-async fn metrics(admin: &Admin, scrapes: &ScrapeState, series: TopicSeries) -> Response {
+async fn metrics(admin: &Admin, jmx_names: &RefCell<JmxNames>, series: TopicSeries) -> Response {
     let per_shard = admin.shards.call_all(broker_server::metrics::snapshot).await;
     let mut samples = MetricsSnapshot::aggregate(per_shard, &admin.broker.config, series);
     let uptime = admin.broker.started.elapsed().as_secs_f64();
@@ -159,7 +153,7 @@ async fn metrics(admin: &Admin, scrapes: &ScrapeState, series: TopicSeries) -> R
         1.0,
     );
     add_http_metrics(admin, &mut samples);
-    scrapes.jmx_names.borrow_mut().derive(uptime, &mut samples);
+    jmx_names.borrow_mut().derive(uptime, &mut samples);
     Response::new(200, PROMETHEUS_TEXT, samples.to_text())
 }
 
