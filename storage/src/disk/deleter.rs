@@ -32,7 +32,7 @@ pub(super) const DELAY: Duration = Duration::from_secs(10);
 #[derive(Debug)]
 pub(super) struct BackgroundDeleter {
     queue: mpsc::Sender<(Instant, PathBuf)>,
-    /// Whatever was queued until this time is removed at once.
+    /// Files that were queued before this time are removed immediately.
     expedited_at: Arc<Mutex<Option<Instant>>>,
     thread: thread::Thread,
 }
