@@ -19,12 +19,19 @@ type copier struct {
 	id, group     string
 	input, output string
 	aborted       float64
-	balancer      kgo.GroupBalancer
+	options       []kgo.Opt
 	transform     func(value []byte) []byte
 	say           func(outcome string, what any)
 }
 
+// shortTimeouts lets a group recover quickly from killed members.
+func shortTimeouts(balancer kgo.GroupBalancer) []kgo.Opt {
+	return []kgo.Opt{kgo.Balancers(balancer), kgo.TransactionTimeout(10 * time.Second), kgo.SessionTimeout(6 * time.Second), kgo.HeartbeatInterval(500 * time.Millisecond),
+		kgo.FetchMaxWait(100 * time.Millisecond), kgo.MetadataMinAge(50 * time.Millisecond), kgo.MetadataMaxAge(time.Second)}
+}
+
 // arguments: NAME GROUP INPUT OUTPUT ABORTED LOG
+// With COPY_PROTOCOL (classic or consumer), the client uses that group protocol and its default timeouts and backoff.
 func copyTopic(bootstrap []string, arguments []string) error {
 	aborted, err := strconv.ParseFloat(arguments[4], 64)
 	if err != nil {
@@ -38,8 +45,15 @@ func copyTopic(bootstrap []string, arguments []string) error {
 	say := func(outcome string, what any) {
 		fmt.Fprintln(log, outcome, strings.ReplaceAll(fmt.Sprint(what), "\n", " "))
 	}
-	// Members of other makes share the group.
-	c := copier{bootstrap: bootstrap, id: arguments[0], group: arguments[1], input: arguments[2], output: arguments[3], aborted: aborted, balancer: kgo.RangeBalancer(),
+	var options []kgo.Opt
+	switch os.Getenv("COPY_PROTOCOL") {
+	case "":
+		// Members of other makes share the group.
+		options = shortTimeouts(kgo.RangeBalancer())
+	case "consumer":
+		options = []kgo.Opt{kgo.ServerSideBalancer()}
+	}
+	c := copier{bootstrap: bootstrap, id: arguments[0], group: arguments[1], input: arguments[2], output: arguments[3], aborted: aborted, options: options,
 		transform: func(value []byte) []byte { return value }, say: say}
 	return c.run(untilClosed())
 }
@@ -47,11 +61,9 @@ func copyTopic(bootstrap []string, arguments []string) error {
 // run copies until the context is done.
 func (c *copier) run(closed context.Context) error {
 	for closed.Err() == nil {
-		session, err := newSession(kgo.SeedBrokers(c.bootstrap...), kgo.TransactionalID(c.id), kgo.TransactionTimeout(10*time.Second),
+		session, err := newSession(append(c.options, kgo.SeedBrokers(c.bootstrap...), kgo.TransactionalID(c.id),
 			kgo.ConsumerGroup(c.group), kgo.ConsumeTopics(c.input), kgo.DefaultProduceTopic(c.output), kgo.RecordPartitioner(kgo.ManualPartitioner()),
-			kgo.FetchIsolationLevel(kgo.ReadCommitted()), kgo.RequireStableFetchOffsets(), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()),
-			kgo.Balancers(c.balancer), kgo.SessionTimeout(6*time.Second), kgo.HeartbeatInterval(500*time.Millisecond),
-			kgo.FetchMaxWait(100*time.Millisecond), kgo.MetadataMinAge(50*time.Millisecond), kgo.MetadataMaxAge(time.Second))
+			kgo.FetchIsolationLevel(kgo.ReadCommitted()), kgo.RequireStableFetchOffsets(), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()))...)
 		if err != nil {
 			return err
 		}

@@ -34,7 +34,7 @@ func (s *suite) etl(lasting time.Duration) {
 			for member := range etlMembers {
 				members.Go(func() {
 					comeAndGo(working, &copier{bootstrap: s.bootstrap, id: fmt.Sprint(group, "-", member), group: group, input: topics[step], output: topics[step+1], aborted: 0.1,
-						balancer: kgo.CooperativeStickyBalancer(), transform: transformed, say: func(outcome string, _ any) { outcomes[outcome].Add(1) }})
+						options: shortTimeouts(kgo.CooperativeStickyBalancer()), transform: transformed, say: func(outcome string, _ any) { outcomes[outcome].Add(1) }})
 				})
 			}
 		}

@@ -1,83 +1,122 @@
-"""librdkafka's exactly-once producers keep committing while each of three brokers is stopped in turn.
+"""Exactly-once pipelines keep committing while three brokers are stopped with SIGTERM and started in turn.
 
-send_offsets_to_transaction never returns if the group's cached coordinator disappears before it has responded with NOT_COORDINATOR
-(https://github.com/confluentinc/librdkafka/issues/5511).
+There is one pipeline for each client and group protocol, with the client's default timeouts. None may hang or need a new producer, and each
+output must equal the input. librdkafka is the most sensitive: send_offsets_to_transaction never returns if the group's cached coordinator
+disappears before it has responded with NOT_COORDINATOR (https://github.com/confluentinc/librdkafka/issues/5511).
 """
 
 import argparse
 import os
-import subprocess
 import sys
-import threading
+import time
+from collections import Counter
 
-from confluent_kafka import Consumer, KafkaException, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
 
+import patience
 from broker import Report, quiet
 from cluster import Cluster
+from exactly_once import NODES, PARTITIONS, PROGRAMS, Copier, Copy, Writer, wait_until
+from ledger import committed
+from restarts import brokerctl
 
-TOPIC, PRODUCERS, TIMEOUT_SECONDS = "output", 12, 30
+INPUT, PROTOCOLS, ABORTED_SHARE = "input", ("classic", "consumer"), 0.1
+# Below the clients' session and transaction timeouts, so that a pipeline that only recovers through them counts as hung.
+PROGRESS_SECONDS = 30
 
 
-class Worker(threading.Thread):
-    """Commits a record and an offset of its own group in each transaction."""
+class Pipeline(Copier):
+    """A copier whose name is also its transactional id, group and output topic."""
 
-    def __init__(self, bootstrap: str, index: int) -> None:
-        super().__init__(daemon=True)
-        self.producer = quiet(Producer, {"bootstrap.servers": bootstrap, "transactional.id": f"producer-{index}"})
-        consumer = quiet(Consumer, {"bootstrap.servers": bootstrap, "group.id": f"group-{index}"})
-        self.group = consumer.consumer_group_metadata()
-        consumer.close()
-        self.committed, self.is_stopping = threading.Semaphore(0), threading.Event()
+    def __init__(self, make: str, protocol: str, folder: str) -> None:
+        name = f"{make}-{protocol}"
+        super().__init__(name, make, folder, [name, INPUT, name, str(ABORTED_SHARE)], protocol)
+        self.protocol = protocol
 
-    def run(self) -> None:
-        self.producer.init_transactions()
-        while not self.is_stopping.wait(0.02):
-            self.producer.begin_transaction()
-            try:
-                self.producer.produce(TOPIC, b"record")
-                self.producer.send_offsets_to_transaction([TopicPartition(TOPIC, 0, 1)], self.group)
-                self.producer.commit_transaction()
-                self.committed.release()
-            except KafkaException as error:
-                if not error.args[0].txn_requires_abort():
-                    raise
-                self.producer.abort_transaction()
+    def commits(self) -> int:
+        return self.outcomes().get("committed", 0)
 
-    def makes_progress(self) -> bool:
-        """Waits for two commits, because the first transaction may have begun before this call."""
-        while self.committed.acquire(blocking=False):
-            pass
-        return all(self.committed.acquire(timeout=TIMEOUT_SECONDS) for _ in range(2))
+    def problems(self) -> list[str]:
+        """Fatal errors and hung calls. An error that only aborts a transaction is none."""
+        exited = [] if self.process.poll() is None else [f"exited with {self.process.returncode}"]
+        return [f"{self.name}: {line}" for line in (*exited, *(line for line in self.lines() if line.startswith(("replaced", "hangs"))))]
+
+
+def wait_for_commits(pipelines: list[Pipeline], when: str, seconds: float = PROGRESS_SECONDS) -> float:
+    """Returns the seconds until each has committed twice, because its first transaction may have begun before this call."""
+    started, waiting = time.monotonic(), {pipeline: pipeline.commits() + 2 for pipeline in pipelines}
+
+    def have_committed() -> bool:
+        for pipeline in [pipeline for pipeline, target in waiting.items() if pipeline.commits() >= target]:
+            del waiting[pipeline]
+        return not waiting
+
+    patience.wait_until(lambda: f"commits {when}; last logged: { {p.name: list(p.lines())[-3:] for p in waiting} }", have_committed, seconds, pause=0.2)
+    return time.monotonic() - started
+
+
+def restart_all(cluster: Cluster, pipelines: list[Pipeline]) -> float:
+    """Returns the longest wait for commits."""
+    waits = []
+    for node, broker in cluster.brokers.items():
+        broker.stop()
+        if broker.process.returncode != 0:
+            raise RuntimeError(f"node {node} exited with {broker.process.returncode}:\n{broker.last_words()}")
+        waits.append(wait_for_commits(pipelines, f"while node {node} is stopped"))
+        broker.start()
+        brokerctl(cluster.bootstrap, "cluster", "--wait", "60")
+    return max(*waits, wait_for_commits(pipelines, "after the restarts"))
+
+
+def verify_output(report: Report, bootstrap: str, pipeline: Pipeline, ends: dict[int, int]) -> None:
+    wait_until(f"{pipeline.name} has committed the offsets {ends}", lambda: committed(bootstrap, pipeline.name, INPUT) == ends)
+    problems = pipeline.problems()
+    report.check(pipeline.end() == 0 and not problems, "; ".join([f"{pipeline.name} ends without a fatal error: {pipeline.outcomes()}", *problems[:10]]))
+    for line, count in Counter(line for line in pipeline.lines() if line.startswith(("error", "waits"))).most_common(5):
+        report.say(f"{count} times: {line}")
+    output, total = Copy(bootstrap, pipeline.name), sum(ends.values())
+    # The offsets may be committed a moment before the records are.
+    wait_until(lambda: f"{total} records in {pipeline.name}, not {sum(output.next)}", lambda: output.read_on() >= total)
+    is_equal = not output.problems and output.next == list(ends.values())
+    report.check(is_equal, "; ".join([f"{pipeline.name} has each of {total} records once and in order", *output.problems[:10]]))
 
 
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--stops", type=int, default=3)
-    stops = parser.parse_args().stops
-    report, cluster = Report("clean-stop"), Cluster(3, "--set", "min.insync.replicas=2")
+    parser.add_argument("--runs", type=int, default=3, help="how often all brokers are restarted")
+    parser.add_argument("--rate", type=float, default=30, help="input records per second")
+    options = parser.parse_args()
+    report, cluster = Report("clean-stop"), Cluster(NODES, "--set", "min.insync.replicas=2")
     cluster.start()
-    wait = [os.environ["BROKERCTL_BIN"], "-b", cluster.bootstrap, "cluster", "--wait", "60"]
-    subprocess.run(wait, check=True, stdout=subprocess.DEVNULL)
+    os.environ["BOOTSTRAP"] = cluster.bootstrap
+    brokerctl(cluster.bootstrap, "cluster", "--wait", "60")
     admin = quiet(AdminClient, {"bootstrap.servers": cluster.bootstrap})
-    admin.create_topics([NewTopic(TOPIC, 6, 3)])[TOPIC].result(TIMEOUT_SECONDS)
-    workers = [Worker(cluster.bootstrap, index) for index in range(PRODUCERS)]
-    for worker in workers:
-        worker.start()
-    report.check(all(worker.makes_progress() for worker in workers), "all producers commit")
-    for stop in range(stops):
-        node = stop % 3 + 1
-        cluster.brokers[node].stop()
-        is_live = all(worker.makes_progress() for worker in workers)
-        report.check(is_live, f"all producers commit while node {node} is stopped")
-        if not is_live:
-            break
-        cluster.brokers[node].start()
-        subprocess.run(wait, check=True, stdout=subprocess.DEVNULL)
-    for worker in workers:
-        worker.is_stopping.set()
-    for worker in workers:
-        worker.join(TIMEOUT_SECONDS / PRODUCERS)
+    topics = [INPUT, *(f"{make}-{protocol}" for make in PROGRAMS for protocol in PROTOCOLS)]
+    for created in admin.create_topics([NewTopic(topic, PARTITIONS, NODES) for topic in topics]).values():
+        created.result(30)
+    writer = Writer(cluster.bootstrap, INPUT, options.rate, at_least=PARTITIONS)
+    writer.start()
+    pipelines = [Pipeline(make, protocol, cluster.folder) for make in PROGRAMS for protocol in PROTOCOLS]
+    try:
+        wait_for_commits(pipelines, "at the start", seconds=180)
+        protocols = {group.group_id: group.type.name.lower() for group in admin.list_consumer_groups().result(30).valid}
+        report.check(protocols == {pipeline.name: pipeline.protocol for pipeline in pipelines}, f"the groups use their protocols: {protocols}")
+        for run in range(1, options.runs + 1):
+            seconds = restart_all(cluster, pipelines)
+            problems = [problem for pipeline in pipelines for problem in pipeline.problems()]
+            if not report.check(not problems, "; ".join([f"run {run}: all pipelines commit, at most {seconds:.1f} s after a stop", *problems[:10]])):
+                break
+        writer.enough.set()
+        writer.join()
+        report.check(writer.failed == 0, f"{writer.sent} input records are sent, {writer.failed} are not acknowledged")
+        for pipeline in pipelines:
+            verify_output(report, cluster.bootstrap, pipeline, writer.ends())
+    except RuntimeError as error:
+        report.check(False, str(error))
+    finally:
+        writer.enough.set()
+        for pipeline in pipelines:
+            pipeline.kill()
     return int(report.close(cluster))
 
 

@@ -2,6 +2,8 @@
 are aborted by chance. confluent-kafka; Copy of the Java client is the same.
 
 usage: copy_confluent.py NAME GROUP INPUT OUTPUT ABORTED LOG   ABORTED is the share of transactions that are aborted; a line of LOG is an outcome with the number of records
+
+With COPY_PROTOCOL (classic or consumer), the clients use that group protocol and their default timeouts and backoff.
 """
 
 import os
@@ -20,6 +22,11 @@ SIZE, CALL_SECONDS = 100, 30
 # librdkafka's send_offsets_to_transaction may never return when the broker that it took for the group's coordinator has been away, whatever its time-out
 # (https://github.com/confluentinc/librdkafka/issues/5511). The whole group waits for such a member.
 HANGS_SECONDS = 45
+PROTOCOL = os.environ.get("COPY_PROTOCOL")
+QUICK_RECOVERY = {"reconnect.backoff.max.ms": 200, "topic.metadata.refresh.interval.ms": 1000}
+CONSUMER = {"group.protocol": PROTOCOL} if PROTOCOL else {
+    "partition.assignment.strategy": "range", "session.timeout.ms": 6000, "heartbeat.interval.ms": 500, "fetch.wait.max.ms": 50, **QUICK_RECOVERY}
+PRODUCER = {} if PROTOCOL else {"transaction.timeout.ms": 10_000, "linger.ms": 2, **QUICK_RECOVERY}
 
 
 class Copier:
@@ -33,8 +40,7 @@ class Copier:
         self.calling: float | None = None
         self.consumer = quiet(Consumer, {
             "bootstrap.servers": os.environ["BOOTSTRAP"], "group.id": group, "enable.auto.commit": False, "auto.offset.reset": "earliest", "isolation.level": "read_committed",
-            "partition.assignment.strategy": "range", "session.timeout.ms": 6000, "heartbeat.interval.ms": 500, "fetch.wait.max.ms": 50, "reconnect.backoff.max.ms": 200,
-            "topic.metadata.refresh.interval.ms": 1000})
+            **CONSUMER})
         self.consumer.subscribe([source], on_assign=self.assigned, on_revoke=self.gone, on_lost=self.gone)
 
     def assigned(self, consumer: Consumer, _partitions: list[TopicPartition]) -> None:
@@ -53,6 +59,9 @@ class Copier:
         if not self.batch:
             return
         batch, self.batch = self.batch, []
+        if PROTOCOL == "consumer":
+            # The member epoch can change without a new assignment.
+            self.membership = self.consumer.consumer_group_metadata()
         try:
             producer = self.ready()
             producer.begin_transaction()
@@ -88,8 +97,7 @@ class Copier:
     def ready(self) -> Producer:
         """The producer, a new one where there is none: what its id had open is ended then."""
         if self.producer is None:
-            made = quiet(Producer, {"bootstrap.servers": os.environ["BOOTSTRAP"], "transactional.id": self.name, "transaction.timeout.ms": 10_000, "linger.ms": 2,
-                                    "reconnect.backoff.max.ms": 200, "topic.metadata.refresh.interval.ms": 1000})
+            made = quiet(Producer, {"bootstrap.servers": os.environ["BOOTSTRAP"], "transactional.id": self.name, **PRODUCER})
             self.insist(lambda: made.init_transactions(CALL_SECONDS))
             self.producer = made
         return self.producer

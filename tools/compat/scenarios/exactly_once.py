@@ -15,6 +15,8 @@ import sys
 import tempfile
 import threading
 import time
+from collections import Counter
+from collections.abc import Iterator
 from functools import partial
 
 from confluent_kafka import Consumer, KafkaError, KafkaException, Message, Producer, TopicPartition
@@ -65,14 +67,16 @@ class Writer(threading.Thread):
 class Copier:
     """A process that copies, and what it has logged in all its lives."""
 
-    def __init__(self, name: str, make: str, folder: str, arguments: list[str]) -> None:
+    def __init__(self, name: str, make: str, folder: str, arguments: list[str], protocol: str | None = None) -> None:
+        """With a group `protocol`, the client keeps its default timeouts."""
+        self.environment = {**os.environ, "COPY_PROTOCOL": protocol} if protocol else None
         self.name, self.make, self.folder, self.arguments, self.lives = name, make, folder, arguments, 0
         self.start()
 
     def start(self) -> None:
         self.lives += 1
         log = os.path.join(self.folder, f"{self.name}.{self.lives}.log")
-        self.process = subprocess.Popen([*PROGRAMS[self.make], self.name, *self.arguments, log], stdin=subprocess.PIPE)
+        self.process = subprocess.Popen([*PROGRAMS[self.make], self.name, *self.arguments, log], stdin=subprocess.PIPE, env=self.environment)
 
     def kill(self) -> None:
         self.process.kill()
@@ -83,17 +87,16 @@ class Copier:
         self.process.stdin.close()
         return self.process.wait(PATIENCE_SECONDS)
 
-    def outcomes(self) -> dict[str, int]:
-        """How often it has logged each word."""
-        found: dict[str, int] = {}
+    def lines(self) -> Iterator[str]:
         for life in range(1, self.lives + 1):
             path = os.path.join(self.folder, f"{self.name}.{life}.log")
             if os.path.exists(path):
                 with open(path) as file:
-                    for line in file:
-                        word = line.split(" ", 1)[0].strip()
-                        found[word] = found.get(word, 0) + 1
-        return found
+                    yield from map(str.strip, file)
+
+    def outcomes(self) -> dict[str, int]:
+        """How often it has logged each word."""
+        return dict(Counter(line.split(" ", 1)[0] for line in self.lines()))
 
 
 class Copy:

@@ -22,8 +22,11 @@ import org.apache.kafka.common.serialization.ByteArraySerializer;
  * Copies a topic into another one of as many partitions until standard input is closed: what a poll returns is a transaction with the group's offsets, and some of these
  * are aborted by chance. scenarios/copy_confluent.py is the same.
  * usage: copy NAME GROUP INPUT OUTPUT ABORTED LOG   ABORTED is the share of transactions that are aborted; a line of LOG is an outcome with the number of records
+ * With COPY_PROTOCOL (classic or consumer), the clients use that group protocol and their default timeouts and backoff.
  */
 public final class Copy {
+    private static final String PROTOCOL = System.getenv("COPY_PROTOCOL");
+
     private final String name;
     private final String output;
     private final double aborted;
@@ -38,9 +41,14 @@ public final class Copy {
         this.aborted = aborted;
         this.log = log;
         Map<String, Object> config = Connection.with(Map.of("group.id", group, "enable.auto.commit", "false", "auto.offset.reset", "earliest",
-            "isolation.level", "read_committed", "max.poll.records", "100", "metadata.max.age.ms", "1000"));
-        // Members of other makes share the group.
-        config.putAll(Map.of("partition.assignment.strategy", "org.apache.kafka.clients.consumer.RangeAssignor", "session.timeout.ms", "6000", "heartbeat.interval.ms", "500"));
+            "isolation.level", "read_committed", "max.poll.records", "100"));
+        if (PROTOCOL != null) {
+            config.put("group.protocol", PROTOCOL);
+        } else {
+            // Members of other makes share the group.
+            config.putAll(Map.of("partition.assignment.strategy", "org.apache.kafka.clients.consumer.RangeAssignor", "session.timeout.ms", "6000",
+                "heartbeat.interval.ms", "500", "metadata.max.age.ms", "1000"));
+        }
         consumer = new KafkaConsumer<>(config, new ByteArrayDeserializer(), new ByteArrayDeserializer());
         consumer.subscribe(List.of(input));
     }
@@ -76,8 +84,9 @@ public final class Copy {
     }
 
     private KafkaProducer<byte[], byte[]> newProducer() {
-        KafkaProducer<byte[], byte[]> made = new KafkaProducer<>(Connection.with(Map.of("transactional.id", name, "transaction.timeout.ms", "10000",
-            "metadata.max.age.ms", "1000", "retry.backoff.ms", "20")), new ByteArraySerializer(), new ByteArraySerializer());
+        Map<String, Object> config = Connection.with(Map.of("transactional.id", name));
+        if (PROTOCOL == null) config.putAll(Map.of("transaction.timeout.ms", "10000", "metadata.max.age.ms", "1000", "retry.backoff.ms", "20"));
+        KafkaProducer<byte[], byte[]> made = new KafkaProducer<>(config, new ByteArraySerializer(), new ByteArraySerializer());
         try {
             made.initTransactions();
         } catch (KafkaException error) {
