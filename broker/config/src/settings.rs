@@ -444,6 +444,9 @@ settings! {
     sasl_oauthbearer_allow_unverified_issuer as "sasl.oauthbearer.allow.unverified.issuer": bool = false;
     /// Token claim that holds the principal name. (Kafka: `sasl.oauthbearer.sub.claim.name`)
     sasl_oauthbearer_sub_claim_name as "sasl.oauthbearer.sub.claim.name": String = "sub".into();
+    /// Claim of an OAUTHBEARER token that lists the user's groups, which ACLs match as `Group:NAME`. Empty:
+    /// tokens have no groups.
+    sasl_oauthbearer_groups_claim_name: Option<String> = None;
     /// Allowed clock skew between the token issuer and the broker. (Kafka:
     /// `sasl.oauthbearer.clock.skew.seconds`)
     sasl_oauthbearer_clock_skew_seconds as "sasl.oauthbearer.clock.skew.seconds": u32 = 30;
