@@ -333,7 +333,7 @@ fn random_crashes_lose_no_large_batch() {
 /// Logs keep switching between busy and idle, and some batches are large.
 fn bypass_config() -> StoreConfig {
     let journal_bypass = JournalBypass::Always;
-    StoreConfig { journal_bypass, busy_log_bytes: 1300, large_batch_bytes: 6000, ..group_sync_config() }
+    StoreConfig { journal_bypass, busy_log_bytes: 600, large_batch_bytes: 6000, ..group_sync_config() }
 }
 
 #[test]
@@ -342,7 +342,7 @@ fn no_batch_of_a_busy_log_is_lost_wherever_the_power_fails() {
     let mut run = Run::open(&SimDisk::new(1), bypass_config(), specs.clone()).unwrap();
     run_workload(&mut run, &specs, &mut vec![Model::default(); specs.len()], &mut Random(1), 60);
     let stats = run.store.stats();
-    assert!((10..90).contains(&(100 * stats.direct_bytes / stats.appended_bytes)), "both paths: {stats:?}");
+    assert!((15..85).contains(&(100 * stats.direct_bytes / stats.appended_bytes)), "both paths: {stats:?}");
 
     for at in 1..=crash_cycles_with(bypass_config, 1, |_| None, 1, Survival::AnySubset) {
         crash_cycles_with(bypass_config, 1, |cycle| (cycle == 0).then_some(at), 1, Survival::AnySubset);
