@@ -191,8 +191,7 @@ impl HostPort {
 
     /// Whether the host is `localhost` or a loopback address. No name is resolved.
     pub fn is_loopback(&self) -> bool {
-        self.host.eq_ignore_ascii_case("localhost")
-            || self.host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback())
+        coord::metadata::advertised::is_loopback(&self.host)
     }
 
     /// The IP address that a listener on this host would get.

@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use crate::harness::brokerctl::{brokerctl, json, try_brokerctl};
-use crate::harness::cluster::RunningCluster;
+use crate::harness::cluster::{RunningCluster, free_ports};
 use crate::harness::http::get;
 use crate::harness::{RunningBroker, wait_until};
 
@@ -83,4 +83,18 @@ fn brokers_that_advertise_the_same_address_are_reported() {
     wait_until(|| get(&broker, "/v1/cluster")["problems"].to_string().contains(&expected));
     let (code, error) = try_brokerctl(&broker, "cluster --check", "").unwrap_err();
     assert!(code == 1 && error.contains(&expected), "{error}");
+}
+
+/// From this host, a broker on another one looks like a broker that does not listen on its advertised port.
+#[test]
+fn a_running_broker_whose_loopback_address_is_not_on_this_host_is_reported() {
+    let cluster = RunningCluster::start_controllers(1, &SETTINGS);
+    let [broker, _local] = [2, 3].map(|id| cluster.join(id, &[]));
+    brokerctl(&broker, "cluster --wait 60", "");
+    let address = format!("127.0.0.1:{}", free_ports(1)[0]);
+    let _remote = cluster.join(4, &[&format!("advertise={address}")]);
+    let expected = format!("unhealthy: broker 4 advertises {address}, which other hosts cannot reach");
+    wait_until(|| {
+        try_brokerctl(&broker, "cluster --check", "").is_err_and(|(_, error)| error.contains(&expected))
+    });
 }

@@ -1,7 +1,8 @@
 //! `zookeeper.connect`: a local cluster, a single broker, or a member of a cluster that needs controllers.
 
-use std::net::IpAddr;
 use std::path::Path;
+
+use coord::metadata::advertised::is_loopback;
 
 use super::quorum::advertised_host;
 use super::{KafkaTranslation, RawSetting, has_data, rejected};
@@ -19,11 +20,8 @@ pub fn port_of(zookeeper_connect: &str) -> Option<u16> {
     let mut port = None;
     for address in addresses {
         let (host, port_text) = address.rsplit_once(':').unwrap_or((address, "2181"));
-        let host = host.trim_matches(['[', ']']);
-        let is_loopback =
-            host.eq_ignore_ascii_case("localhost") || host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback());
         port = port.or(Some(port_text.parse().ok()?));
-        if !is_loopback {
+        if !is_loopback(host.trim_matches(['[', ']'])) {
             return None;
         }
     }

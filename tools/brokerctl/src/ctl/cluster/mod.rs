@@ -120,6 +120,8 @@ struct Cluster {
     /// The metadata quorum has no leader.
     lacks_controller: bool,
     broker_problems: BrokerProblems,
+    /// The running brokers that advertise a loopback address on which this host has no listener.
+    on_other_hosts: Vec<i32>,
     /// All partitions. Lags are fetched only for those that are displayed.
     partitions: Vec<PartitionHealth>,
     features: Vec<Feature>,
@@ -236,7 +238,7 @@ fn describe(
         &mut client,
         brokers.iter().filter(|broker| !broker.info.is_fenced).map(|broker| broker.info.id),
     )?;
-    Ok(Cluster {
+    let cluster = Cluster {
         id: description.id,
         controller: description.controller,
         lacks_controller: lacks_controller || quorum.as_ref().is_some_and(|quorum| quorum.leader < 0),
@@ -246,8 +248,10 @@ fn describe(
         features,
         log_dirs,
         brokers,
+        on_other_hosts: Vec::new(),
         verbose: args.verbose,
-    })
+    };
+    Ok(Cluster { on_other_hosts: cluster.find_brokers_on_other_hosts(), ..cluster })
 }
 
 /// Describes the quorum, retrying if a voter appears unresponsive: release 0.2.0 occasionally reports that

@@ -1,18 +1,22 @@
 //! The problems that make a cluster unhealthy for `--check` and `--wait`.
 
 use std::collections::BTreeMap;
+use std::net::{TcpStream, ToSocketAddrs};
+use std::time::Duration;
 
 use crate::client::{
     Client, ClientError, DamagedReplica, LogDir, OFFSETS_TOPIC, Topic, UnavailableCoordinator, code_text,
 };
 use coord::health::{Member, Observation, PartitionProblems, Problem, ProblemKind};
-use coord::metadata::advertised::{Advertised, listener_problems};
+use coord::metadata::advertised::{Advertised, is_loopback, listener_problems};
 use protocol::client::text::printable;
 use protocol::error::ErrorCode;
 
 use super::super::log::damage_text;
 use super::super::table::{count_text, list_text};
 use super::{Broker, Cluster, check_all_visible};
+
+const LOOPBACK_CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Problems that brokers report directly and that partition metadata does not show.
 #[derive(Debug, Default)]
@@ -123,6 +127,35 @@ impl BrokerProblems {
 }
 
 impl Cluster {
+    /// The brokers that respond to the controller, but not on the loopback address that they advertise. A
+    /// client cannot see the brokers' internal addresses, so this is its only evidence of several hosts.
+    pub(crate) fn find_brokers_on_other_hosts(&self) -> Vec<i32> {
+        let Some(quorum) = &self.quorum else { return Vec::new() };
+        let is_on_other_host = |address: &Advertised<'_>| {
+            is_loopback(address.host)
+                && quorum
+                    .members
+                    .iter()
+                    .any(|member| member.id == address.broker && quorum.is_responding(member))
+                && self.log_dirs.iter().all(|dir| dir.broker != address.broker)
+                && !accepts_connections(address)
+        };
+        self.addresses().filter(is_on_other_host).map(|address| address.broker).collect()
+    }
+
+    /// The addresses of the unfenced brokers, for the listener that this client uses.
+    fn addresses(&self) -> impl Iterator<Item = Advertised<'_>> {
+        let up = self.brokers.iter().map(|broker| &broker.info).filter(|info| !info.is_fenced);
+        up.filter_map(|info| {
+            let (host, port) = info.address.rsplit_once(':')?;
+            Some(Advertised {
+                broker: info.id,
+                host: host.trim_matches(['[', ']']),
+                port: port.parse().ok()?,
+            })
+        })
+    }
+
     /// The input of the health model.
     pub(crate) fn observation(&self) -> Observation {
         let members = self.quorum.iter().flat_map(|quorum| {
@@ -134,16 +167,8 @@ impl Cluster {
             })
         });
         let down = self.brokers.iter().filter(|broker| broker.info.is_fenced);
-        let up = self.brokers.iter().map(|broker| &broker.info).filter(|info| !info.is_fenced);
-        let addresses = up.filter_map(|info| {
-            let (host, port) = info.address.rsplit_once(':')?;
-            Some(Advertised {
-                broker: info.id,
-                host: host.trim_matches(['[', ']']),
-                port: port.parse().ok()?,
-            })
-        });
-        let addresses: Vec<_> = addresses.collect();
+        let addresses: Vec<_> = self.addresses().collect();
+        let address_problems = listener_problems(&addresses, |id| self.on_other_hosts.contains(&id));
         Observation {
             lacks_controller: self.lacks_controller,
             brokers_down: down.map(|broker| broker.info.id).collect(),
@@ -154,7 +179,7 @@ impl Cluster {
                 under_min_isr: self.count(|health| health.is_under_min_isr),
                 min_isr_mismatch: self.count(|health| health.has_min_isr_mismatch),
             },
-            reported: [self.broker_problems.problems(), listener_problems(&addresses)].concat(),
+            reported: [self.broker_problems.problems(), address_problems].concat(),
         }
     }
 
@@ -162,6 +187,12 @@ impl Cluster {
     pub(crate) fn problems(&self) -> Vec<String> {
         self.observation().problems().into_iter().map(|problem| problem.text).collect()
     }
+}
+
+fn accepts_connections(address: &Advertised<'_>) -> bool {
+    let Ok(port) = u16::try_from(address.port) else { return false };
+    let mut resolved = (address.host, port).to_socket_addrs().into_iter().flatten();
+    resolved.any(|resolved| TcpStream::connect_timeout(&resolved, LOOPBACK_CONNECT_TIMEOUT).is_ok())
 }
 
 #[cfg(test)]
