@@ -81,7 +81,7 @@ function allow(then) {
     title: "Add ACL",
     action: "Add",
     fields: [
-      field("Principal (such as User:alice or User:*)", h("input", { name: "principal", required: true, value: "User:", autocomplete: "off" })),
+      field("Principal (such as User:alice, User:* or Group:billing)", h("input", { name: "principal", required: true, value: "User:", autocomplete: "off" })),
       field("Host (IP address, subnet, or * for any)", h("input", { name: "host", required: true, value: "*", autocomplete: "off" })),
       field("Permission", choice("permission", ["ALLOW", "DENY"])),
       field("Operation", choice("operation", OPERATIONS)),

@@ -8,6 +8,7 @@ use protocol::sasl::bearer::from_base64url;
 use serde::Deserialize;
 use serde_json::Value;
 
+use crate::groups::{self, GROUPS_BYTES_MAX, GROUPS_MAX};
 use crate::json::parse_object;
 use crate::jwk::KeySet;
 
@@ -23,6 +24,8 @@ pub struct ClaimRules {
     pub audience: Vec<String>,
     /// The name of the claim that holds the principal.
     pub user_claim: String,
+    /// The name or path of the claim that holds the groups, if any.
+    pub groups_claim: Option<String>,
     /// Allowed clock skew, in seconds.
     pub skew_s: i64,
 }
@@ -33,6 +36,7 @@ pub struct TokenKeys {
     issuer: Option<String>,
     audience: Vec<String>,
     user_claim: String,
+    groups_claim: Option<String>,
     skew_s: i64,
 }
 
@@ -42,10 +46,12 @@ impl fmt::Debug for TokenKeys {
     }
 }
 
-/// The subject and expiry of a valid token.
+/// The subject, groups and expiry of a valid token.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Bearer {
     pub user: String,
+    /// Empty unless a groups claim is configured.
+    pub groups: Vec<String>,
     /// The expiry, in seconds since the epoch.
     pub expires_at_s: i64,
 }
@@ -68,6 +74,16 @@ pub enum BearerError {
     /// A claim has a value that is not accepted.
     #[error("the token {0}")]
     InvalidClaim(&'static str),
+    #[error("the token's {0} claim is neither a string nor an array of strings")]
+    InvalidGroups(String),
+    #[error(
+        "the token has {count} groups of {bytes} bytes in total; the limits are {GROUPS_MAX} and {GROUPS_BYTES_MAX} bytes"
+    )]
+    TooManyGroups { count: usize, bytes: usize },
+    #[error(
+        "the token has an overage marker for its {0} claim; configure the provider to include fewer groups"
+    )]
+    GroupsOverage(String),
 }
 
 #[derive(Deserialize)]
@@ -81,8 +97,8 @@ struct Header {
 
 impl TokenKeys {
     pub fn new(rules: ClaimRules, keys: KeySet) -> TokenKeys {
-        let ClaimRules { issuer, audience, user_claim, skew_s } = rules;
-        TokenKeys { keys, issuer, audience, user_claim, skew_s }
+        let ClaimRules { issuer, audience, user_claim, groups_claim, skew_s } = rules;
+        TokenKeys { keys, issuer, audience, user_claim, groups_claim, skew_s }
     }
 
     /// Validates a token at a time in seconds since the epoch.
@@ -122,7 +138,8 @@ impl TokenKeys {
         // Kafka trims the name with Java's `String.trim`.
         let user = claims[&self.user_claim].as_str().map(|user| user.trim_matches(|c| c <= ' '));
         let user = user.filter(|user| !user.is_empty()).ok_or_else(|| missing(&self.user_claim))?;
-        Ok(Bearer { user: user.to_owned(), expires_at_s })
+        let groups = self.groups_claim.as_ref().map(|name| groups::read(&claims, name)).transpose()?;
+        Ok(Bearer { user: user.to_owned(), groups: groups.unwrap_or_default(), expires_at_s })
     }
 
     /// Validates `exp`, `iat` and `nbf`, and returns the expiry.

@@ -91,14 +91,13 @@ impl Reserve {
         }
         let needed = used + bytes;
         let fits = bytes == 0 || needed <= admitted_up_to;
-        let is_tracked = |principal: &&Principal| {
-            bytes > 0
-                && needed >= limit / 2
-                && **principal != Principal::anonymous()
-                && (accounts.len() < PRINCIPALS_MAX || accounts.contains_key(principal))
+        let is_tracked = |user: &Principal| {
+            *user != Principal::anonymous()
+                && (accounts.len() < PRINCIPALS_MAX || accounts.contains_key(user))
         };
-        let Some(principal) = principal.filter(is_tracked) else { return fits };
-        let account = accounts.entry(principal.clone()).or_default();
+        let user = principal.filter(|_| bytes > 0 && needed >= limit / 2).map(Principal::without_groups);
+        let Some(user) = user.filter(is_tracked) else { return fits };
+        let account = accounts.entry(user).or_default();
         let group = group_id.map(|id| BuildHasherDefault::<DefaultHasher>::default().hash_one(id));
         let released = group.and_then(|group| Some(account.credit(group, usage()?))).unwrap_or(0);
         *reserve_used = reserve_used.saturating_sub(released).min(used.saturating_sub(limit));

@@ -55,11 +55,11 @@ impl Admission {
         is_terminating: bool,
         now: MonotonicMs,
     ) -> Result<(), Rejection> {
-        let subscription_id = requested.subscription_id;
+        let (subscription_id, principal) = (requested.subscription_id, principal.without_groups());
         match self.instances.get(&id) {
             None => self.ensure_capacity(now)?,
             Some(last) if last.expires <= now => {}
-            Some(last) if last.principal != *principal => return Err(Rejection::OtherPrincipal),
+            Some(last) if last.principal != principal => return Err(Rejection::OtherPrincipal),
             Some(last) if last.is_terminating => return Err(Rejection::Terminated),
             Some(last)
                 if last.subscription_id == subscription_id && now < last.next_allowed && !is_terminating =>
@@ -71,10 +71,8 @@ impl Admission {
         // After fetching its subscription again, a client waits between 0.5 and 1.5 intervals.
         let next_allowed = now + i64::from(requested.interval_ms / 2);
         let expires = now + requested.retention_ms();
-        self.instances.insert(
-            id,
-            LastPush { principal: principal.clone(), subscription_id, is_terminating, next_allowed, expires },
-        );
+        self.instances
+            .insert(id, LastPush { principal, subscription_id, is_terminating, next_allowed, expires });
         Ok(())
     }
 

@@ -16,7 +16,13 @@ const JWT: MemoryBound = MemoryBound { constant_bytes: 4 << 10, factor: 192 };
 
 fn validator(keys: KeySet) -> TokenKeys {
     TokenKeys::new(
-        ClaimRules { issuer: None, audience: Vec::new(), user_claim: "sub".into(), skew_s: 0 },
+        ClaimRules {
+            issuer: None,
+            audience: Vec::new(),
+            user_claim: "sub".into(),
+            groups_claim: Some("a.b".into()),
+            skew_s: 0,
+        },
         keys,
     )
 }

@@ -264,6 +264,7 @@ impl Config {
             issuer: self.sasl_oauthbearer_expected_issuer.clone(),
             audience: audience.map(str::trim).filter(|name| !name.is_empty()).map(str::to_owned).collect(),
             user_claim: self.sasl_oauthbearer_sub_claim_name.clone(),
+            groups_claim: self.sasl_oauthbearer_groups_claim_name.clone(),
             skew_s: self.sasl_oauthbearer_clock_skew_seconds.into(),
         }
     }

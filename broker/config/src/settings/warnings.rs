@@ -10,6 +10,15 @@ impl Config {
     pub fn security_warnings(&self) -> Vec<String> {
         let listeners = self.client_listeners().unwrap_or_default();
         let mut warnings = self.oauth_warnings();
+        if self.sasl_oauthbearer_groups_claim_name.is_some()
+            && self.delegation_token_secret_key_file.is_some()
+        {
+            warnings.push(
+                "Group: ACLs, including DENY, do not apply to clients with delegation tokens; OAuth users can therefore not \
+                 manage such tokens, but existing ones stay valid"
+                    .to_owned(),
+            );
+        }
         if self.ssl_client_auth != ClientAuth::None && !listeners.iter().any(|entry| entry.protocol.has_tls())
         {
             warnings.push("ssl.client.auth has no effect: no listener uses SSL or SASL_SSL".to_owned());

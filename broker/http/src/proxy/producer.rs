@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 
 use broker_runtime::clock::wall_clock_ms;
 use coord::metadata::TopicImage;
+use coord::security::Principal;
 use kafka_client::{AppendInfo, ClientError, ProduceBatch, RETRY_BACKOFF};
 use protocol::ErrorCode;
 use protocol::partitioner::{partition_for_key, partition_without_key};
@@ -73,8 +74,8 @@ struct PendingRecord {
     _memory: Rc<Share>,
 }
 
-/// Every input of ACL checks (node flag, principal names, address), then the topic id and partition.
-type QueueKey = (bool, Vec<String>, IpAddr, Uuid, i32);
+/// Every input of ACL checks (node flag, principal with groups, address), then the topic id and partition.
+type QueueKey = (bool, Principal, IpAddr, Uuid, i32);
 
 struct PartitionQueue {
     caller: RefCell<Caller>,
@@ -170,13 +171,8 @@ impl Producer {
         partition: i32,
     ) -> Rc<PartitionQueue> {
         let session = &caller.session;
-        let key = (
-            session.is_privileged,
-            session.principal.names().map(str::to_owned).collect(),
-            session.client_address,
-            topic.id,
-            partition,
-        );
+        let key =
+            (session.is_privileged, session.principal.clone(), session.client_address, topic.id, partition);
         let start = |key: &QueueKey| {
             let queue = Rc::new(PartitionQueue {
                 caller: caller.clone().into(),

@@ -185,7 +185,10 @@ async fn check_token(shard: &Shard, token: &str) -> Result<PrincipalAndExpiry, S
         return Err("unknown token, and the listener does not have OAUTHBEARER".to_owned());
     }
     let bearer = login::bearer_login(shard, format!("n,,\x01auth=Bearer {token}\x01\x01").as_bytes()).await?;
-    Ok((Principal::user(&bearer.user), Some(bearer.expires_at_s.saturating_mul(1000))))
+    Ok((
+        Principal::user(&bearer.user).with_groups(bearer.groups),
+        Some(bearer.expires_at_s.saturating_mul(1000)),
+    ))
 }
 
 fn map_certificate(shard: &Shard, der: &[u8]) -> Result<PrincipalAndExpiry, String> {

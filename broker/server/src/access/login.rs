@@ -88,7 +88,7 @@ struct Identity {
     mechanism: &'static str,
     /// The expiry time of the credential, in ms since the epoch.
     expires_ms: Option<i64>,
-    used_delegation_token: bool,
+    may_create_tokens: bool,
 }
 
 /// The server's reply in a SASL exchange: a challenge, or the final message on success.
@@ -237,7 +237,7 @@ pub async fn step(
     let exchange = connection.auth_state.borrow_mut().exchange.take();
     let Some(mut exchange) = exchange else { return Err(ErrorCode::ILLEGAL_SASL_STATE) };
     let mechanism = exchange.mechanism;
-    let mut expires_ms = None;
+    let (mut expires_ms, mut groups) = (None, Vec::new());
     let live = shard.live_config();
     let configured_users = &live.listeners[usize::from(connection.listener.0)].sasl_jaas_config;
     let outcome = match &mut exchange.state {
@@ -273,6 +273,7 @@ pub async fn step(
         }
         MechanismState::OAuthBearer => bearer_login(shard, message).await.map(|bearer| {
             expires_ms = Some(bearer.expires_at_s.saturating_mul(1000));
+            groups = bearer.groups;
             Step::Done { user: bearer.user, message: String::new() }
         }),
     };
@@ -283,11 +284,16 @@ pub async fn step(
         }
         Ok(Step::Done { user, message }) => {
             let token = exchange.token.as_ref();
+            // A delegation token has no groups, so its holder would escape their DENY entries. That includes
+            // the groups that the user joins later.
+            let may_have_groups =
+                mechanism == bearer::NAME && shard.config().sasl_oauthbearer_groups_claim_name.is_some();
             let identity = Identity {
-                principal: token.map_or_else(|| Principal::user(&user), |token| token.owner.clone()),
+                principal: token
+                    .map_or_else(|| Principal::user(&user).with_groups(groups), |token| token.owner.clone()),
                 mechanism,
                 expires_ms: expires_ms.or(token.map(|token| token.expires_at_ms)),
-                used_delegation_token: token.is_some(),
+                may_create_tokens: token.is_none() && !may_have_groups,
             };
             match establish_session(shard, connection, identity) {
                 Ok(lifetime_ms) => return Ok(SaslReply { message: message.into_bytes(), lifetime_ms }),
@@ -304,15 +310,16 @@ pub async fn step(
 }
 
 /// Sets the connection's session and returns its lifetime in ms, or 0 if unlimited. A session never outlives
-/// the token that authenticated it.
+/// the token that authenticated it. Re-authentication may change the groups.
 fn establish_session(shard: &Shard, connection: &Connection, identity: Identity) -> Result<i64, String> {
-    let Identity { principal, mechanism, expires_ms, used_delegation_token } = identity;
+    let Identity { principal, mechanism, expires_ms, may_create_tokens } = identity;
     if is_too_long(&principal) {
         return Err(format!("the user name is longer than {NAMES_BYTES_MAX} bytes"));
     }
     let mut auth_state = connection.auth_state.borrow_mut();
     if let Some(previous) = &auth_state.session
-        && (previous.principal != principal || auth_state.mechanism != Some(mechanism))
+        && (previous.principal.without_groups() != principal.without_groups()
+            || auth_state.mechanism != Some(mechanism))
     {
         return Err(format!(
             "re-authentication cannot change the mechanism or the principal (from {} to {principal})",
@@ -324,12 +331,12 @@ fn establish_session(shard: &Shard, connection: &Connection, identity: Identity)
     let remaining_ms = expires_ms.map(|expires_ms| expires_ms.saturating_sub(wall_clock_ms().0).max(1));
     let lifetime_ms = max_lifetime_ms.into_iter().chain(remaining_ms).min().unwrap_or(0);
     let expires_at = (lifetime_ms > 0).then(|| MonotonicMs(monotonic_ms().0.saturating_add(lifetime_ms)));
+    // The authorization cache compares the principal on every request, which is fast only for a clone.
+    let unchanged = auth_state.session.as_ref().filter(|previous| previous.principal == principal);
+    let principal = unchanged.map_or(principal, |previous| previous.principal.clone());
     let session = new_session(listener(shard, connection), connection, principal);
-    let session = Session {
-        expires_at,
-        may_create_tokens: session.may_create_tokens && !used_delegation_token,
-        ..session
-    };
+    let session =
+        Session { expires_at, may_create_tokens: session.may_create_tokens && may_create_tokens, ..session };
     let Session { principal, client_address, listener, .. } = &session;
     broker_log::info!(target: "audit", %principal, %client_address, %listener, mechanism, "authenticated");
     shard.metrics.successful_authentications.increment();

@@ -10,7 +10,8 @@
 //!
 //! For a principal with aliases, the principal string is the last alias, which is the spelling that earlier
 //! releases use. Each of the principal's names is then appended to the listener string as
-//! `NUL length ":" name`. Earlier releases use the listener string only for logging.
+//! `NUL length ":" name`. Each of its groups follows as `NUL "g" length ":" name`. Earlier releases stop
+//! reading names there, or use the listener string only for logging.
 //!
 //! Handlers ignore trailing bytes, so nodes of earlier releases accept such requests too. A client gains
 //! nothing by forging a trailer: its broker appends the real one, and only the last one counts.
@@ -19,7 +20,7 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use coord::security::{Principal, Requester};
+use coord::security::{Principal, Requester, name_list};
 use protocol::cursor::SliceCursor;
 use storage::clock::MonotonicMs;
 
@@ -33,8 +34,8 @@ pub struct Session {
     /// Whether the client is a node of this cluster or a console operator. Both bypass authorization and
     /// quotas.
     pub is_privileged: bool,
-    /// Whether the client may create delegation tokens: it has authenticated on a Kafka listener, and not
-    /// with a delegation token.
+    /// Whether the client may create delegation tokens: it has authenticated on a Kafka listener, and
+    /// neither with a delegation token nor with an OAuth token that may have groups.
     pub may_create_tokens: bool,
     /// The deadline for reauthentication (KIP-368).
     pub expires_at: Option<MonotonicMs>,
@@ -42,6 +43,8 @@ pub struct Session {
 
 const MAGIC: &[u8; 4] = b"SESS";
 const TOKENS: &str = "tokens";
+const NAME_MARKER: &str = "\0";
+const GROUP_MARKER: &str = "\0g";
 /// The size of the trailer's length and magic fields.
 const FOOTER_BYTES: usize = 8;
 
@@ -79,8 +82,9 @@ impl Session {
         let mut listener = self.listener.to_string();
         let legacy_alias = self.principal.aliases().last();
         if legacy_alias.is_some() {
-            listener.extend(self.principal.names().map(|name| format!("\0{}:{name}", name.len())));
+            listener += &name_list::encode(NAME_MARKER, self.principal.names());
         }
+        listener += &name_list::encode(GROUP_MARKER, self.principal.groups());
         let parts = [legacy_alias.unwrap_or(&self.principal).as_str(), &address, &listener, tokens];
         let length: usize = parts.iter().map(|part| 2 + part.len()).sum();
         let mut buffer = BytesMut::with_capacity(request.len() + length + FOOTER_BYTES);
@@ -108,9 +112,11 @@ impl Session {
         };
         let (principal, client_address) = (Principal::parse(next()?)?, next()?.parse().ok()?);
         let listener = next()?;
-        let (listener, names) = listener.split_at(listener.find('\0').unwrap_or(listener.len()));
+        let (listener, mut lists) = listener.split_at(listener.find('\0').unwrap_or(listener.len()));
+        let user =
+            Principal::user_with_aliases(name_list::take(NAME_MARKER, &mut lists)).unwrap_or(principal);
         let session = Session {
-            principal: Principal::user_with_aliases(split_names(names)).unwrap_or(principal),
+            principal: user.with_groups(name_list::take(GROUP_MARKER, &mut lists)),
             client_address,
             listener: listener.into(),
             is_privileged: false,
@@ -121,17 +127,10 @@ impl Session {
     }
 }
 
-fn split_names(mut rest: &str) -> impl Iterator<Item = &str> {
-    std::iter::from_fn(move || {
-        let (length, after) = rest.strip_prefix('\0')?.split_once(':')?;
-        let (name, after) = after.split_at_checked(length.parse().ok()?)?;
-        rest = after;
-        Some(name)
-    })
-}
-
 #[cfg(test)]
 mod tests {
+    use broker_oauth::groups::{GROUPS_BYTES_MAX, GROUPS_MAX};
+
     use super::*;
 
     #[test]
@@ -154,5 +153,30 @@ mod tests {
         }
         assert_eq!(Session::split_off(&Bytes::from_static(b"\xff\xff\xff\xffSESS")), None);
         assert_eq!(Session::split_off(&Session::for_node().append_to(&Bytes::from_static(b"request"))), None);
+    }
+
+    #[test]
+    fn groups_round_trip_up_to_their_limits_and_no_name_forges_one() {
+        let forged = "a\0g6:admins";
+        let width = GROUPS_BYTES_MAX.div_ceil(GROUPS_MAX);
+        for principal in [
+            Principal::user(forged),
+            Principal::user_with_aliases([forged, "b"]).unwrap(),
+            Principal::user_with_aliases(["a", forged]).unwrap().with_groups(["team"]),
+            Principal::user("a").with_groups([forged, "\x005:admin", "é"]),
+            Principal::user(&"a".repeat(32_000)).with_groups((0..GROUPS_MAX).map(|n| format!("{n:width$}"))),
+        ] {
+            let session = Session { principal, is_privileged: false, ..Session::for_node() };
+            let forwarded = session.append_to(&Bytes::new());
+            assert_eq!(Session::split_off(&forwarded), Some((session, Bytes::new())));
+        }
+    }
+
+    #[test]
+    fn groups_add_no_field_that_earlier_releases_would_reject() {
+        let principal = Principal::user("a").with_groups(["team"]);
+        let session = Session { principal, is_privileged: false, ..Session::for_node() };
+        let expected = b"\0\x06User:a\0\x070.0.0.0\0\x0fCLUSTER\0g4:team\0\0\0\0\0\x24SESS";
+        assert_eq!(session.append_to(&Bytes::new()), expected[..]);
     }
 }

@@ -1,6 +1,8 @@
 //! Tests that OAUTHBEARER accepts the same tokens as Kafka. The expectations come from
 //! `tests/fixtures/Tokens.java`.
 
+mod groups;
+
 use aws_lc_rs::hmac;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -34,6 +36,24 @@ fn validator(symmetric: SymmetricKeys) -> TokenKeys {
         Config::default().claim_rules(),
         KeySet::parse(FIXTURE.as_bytes(), symmetric).expect("a key set"),
     )
+}
+
+const SECRET: [u8; 32] = [7; 32];
+const HEADER: &str = r#"{"alg":"HS256"}"#;
+
+/// The key set that verifies the tokens of `sign`.
+fn secret_key_set() -> String {
+    format!(r#"{{"keys":[{{"kty":"oct","k":"{}"}}]}}"#, URL_SAFE_NO_PAD.encode(SECRET))
+}
+
+fn secret_validator(rules: ClaimRules) -> TokenKeys {
+    TokenKeys::new(rules, KeySet::parse(secret_key_set().as_bytes(), SymmetricKeys::Use).expect("a key set"))
+}
+
+fn sign(header: &str, claims: &str) -> String {
+    let signed = [header, claims].map(|part| URL_SAFE_NO_PAD.encode(part)).join(".");
+    let signature = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, &SECRET), signed.as_bytes());
+    format!("{signed}.{}", URL_SAFE_NO_PAD.encode(signature))
 }
 
 fn start(dir: &std::path::Path, url: &str) -> RunningBroker {
@@ -93,17 +113,10 @@ fn exp_and_nbf_allow_for_clock_skew() {
 
 #[test]
 fn a_signed_token_with_ambiguous_or_inconsistent_claims_is_rejected() {
-    const SECRET: [u8; 32] = [7; 32];
-    const HEADER: &str = r#"{"alg":"HS256"}"#;
-    let keys = format!(r#"{{"keys":[{{"kty":"oct","k":"{}"}}]}}"#, URL_SAFE_NO_PAD.encode(SECRET));
-    let rules = ClaimRules { user_claim: "name".to_owned(), ..Config::default().claim_rules() };
-    let validator = TokenKeys::new(rules, KeySet::parse(keys.as_bytes(), SymmetricKeys::Use).unwrap());
+    let validator =
+        secret_validator(ClaimRules { user_claim: "name".to_owned(), ..Config::default().claim_rules() });
     let is_valid = |header: &str, claims: &str| {
-        let parts =
-            [header, &format!(r#"{{"name":"ann",{claims}}}"#)].map(|part| URL_SAFE_NO_PAD.encode(part));
-        let signed = parts.join(".");
-        let signature = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, &SECRET), signed.as_bytes());
-        validator.check(&format!("{signed}.{}", URL_SAFE_NO_PAD.encode(signature)), 1000).is_ok()
+        validator.check(&sign(header, &format!(r#"{{"name":"ann",{claims}}}"#)), 1000).is_ok()
     };
     for claims in [
         r#""exp":2000,"iat":2000,"sub":"a","jti":"b","iss":"c","aud":["d"]"#,

@@ -7,7 +7,7 @@ pub use protocol::acl::{
 };
 
 use crate::error::CoordError;
-use crate::security::principal::{Principal, USER};
+use crate::security::principal::{GROUP_PREFIX, Principal, USER};
 use crate::security::subnet::Subnet;
 
 /// Rejects an entry that could never match.
@@ -38,9 +38,13 @@ pub fn check(entry: &AclBinding) -> Result<(), CoordError> {
     Ok(())
 }
 
-/// Whether the entry applies to this principal.
+/// Whether the entry applies to this principal. `Group:*` applies to the members of any group.
 pub fn matches_principal(entry: &AclBinding, principal: &Principal) -> bool {
-    principal.is(&entry.principal) || entry.principal.strip_prefix(USER).is_some_and(|rest| rest == ":*")
+    match entry.principal.strip_prefix(GROUP_PREFIX) {
+        Some(WILDCARD) => principal.has_groups(),
+        Some(group) => principal.is_member_of(group),
+        None => principal.is(&entry.principal) || entry.principal.strip_prefix(USER) == Some(":*"),
+    }
 }
 
 /// Whether the entry applies to clients at this address. Compares parsed addresses, not strings.

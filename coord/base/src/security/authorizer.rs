@@ -6,6 +6,8 @@
 //!    DESCRIBE_CONFIGS.
 //! 4. All other access to a resource that has ACLs is denied.
 //! 5. Access to a resource without ACLs depends on `allow.everyone.if.no.acl.found`.
+//!
+//! Unlike in Kafka, entries and super users can also name the principal's groups.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -13,7 +15,7 @@ use std::net::IpAddr;
 use super::acl;
 use super::acl::{AclBinding, Operation, PatternType, Permission, ResourceType, WILDCARD};
 use super::acls::Acls;
-use super::principal::Principal;
+use super::principal::{GROUP_PREFIX, Principal};
 
 /// The authorizer's settings.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -25,12 +27,16 @@ pub struct AuthorizerConfig {
 }
 
 impl AuthorizerConfig {
-    /// Whether `super.users` names the principal or one of its aliases.
+    /// Whether `super.users` names the principal, one of its aliases or one of its groups. As in Kafka, it
+    /// has no wildcard.
     pub fn is_super_user(&self, principal: &Principal) -> bool {
-        match principal.aliases() {
-            [] => self.super_users.contains(principal),
-            _ => self.super_users.iter().any(|user| principal.is(user.as_str())),
+        if principal.aliases().is_empty() && !principal.has_groups() {
+            return self.super_users.contains(principal);
         }
+        self.super_users.iter().any(|entry| match entry.as_str().strip_prefix(GROUP_PREFIX) {
+            Some(group) => group != WILDCARD && principal.is_member_of(group),
+            None => principal.is(entry.as_str()),
+        })
     }
 }
 
@@ -293,6 +299,42 @@ mod tests {
         assert!(is_allowed(&[], true) && !is_allowed(&[], false));
     }
 
+    #[test]
+    fn a_deny_for_any_group_overrides_an_allow_for_the_user_or_another_group() {
+        let mut acls = acls(&["ALLOW WRITE TOPIC LITERAL t"]);
+        for (principal, permission) in [("Group:team", "ALLOW"), ("Group:guests", "DENY")] {
+            let entry = entry(&format!("{permission} WRITE TOPIC LITERAL t"));
+            acls.add(AclBinding { principal: principal.to_owned(), ..entry });
+        }
+        for (user, groups, expected) in [
+            ("q", &["other", "team"][..], true),
+            ("q", &["Team", "*", "p", "User:p"], false),
+            ("q", &["team", "guests"], false),
+            ("p", &["other"], true),
+            ("p", &["guests"], false),
+            ("team", &[], false),
+            ("Group:team", &[], false),
+        ] {
+            let principal = Principal::user(user).with_groups(groups.iter().copied());
+            let (config, requester) =
+                (AuthorizerConfig::default(), Requester { principal: &principal, host: HOST });
+            let rights = AccessRights { acls: &acls, config: &config, requester };
+            assert_eq!(rights.allows(Operation::Write, ResourceType::Topic, "t"), expected, "{principal:?}");
+            let any = allows_any(&acls, &config, requester, Operation::Write, ResourceType::Topic);
+            assert_eq!(any, expected, "{principal:?}");
+        }
+    }
+
+    #[test]
+    fn super_users_may_name_a_group_but_no_wildcard() {
+        let super_users =
+            ["User:root", "Group:admins", "Group:*"].map(|text| Principal::parse(text).unwrap());
+        let config = AuthorizerConfig { super_users: super_users.into(), ..AuthorizerConfig::default() };
+        let is_super_user = |user, group| config.is_super_user(&Principal::user(user).with_groups([group]));
+        assert!(is_super_user("p", "admins") && is_super_user("root", "team"));
+        assert!(!is_super_user("admins", "root") && !is_super_user("p", "*"));
+    }
+
     /// A reference implementation that scans a list of entries.
     fn naive_authorize(
         entries: &[AclBinding],
@@ -308,7 +350,10 @@ mod tests {
                 }
         };
         let matching = |entry: &&AclBinding| {
-            [requester.principal.as_str(), "User:*"].contains(&entry.principal.as_str())
+            let mut groups = requester.principal.groups();
+            ([requester.principal.as_str(), "User:*"].contains(&entry.principal.as_str())
+                || groups
+                    .any(|group| [&format!("Group:{group}"), "Group:*"].contains(&entry.principal.as_str())))
                 && (entry.host == "*" || entry.host == requester.host.to_string())
         };
         let for_resource: Vec<_> = entries.iter().filter(for_resource).collect();
@@ -323,7 +368,7 @@ mod tests {
         let mut matching = for_resource.iter().copied().filter(matching);
         let (denies, allows): (Vec<_>, Vec<_>) =
             matching.by_ref().partition(|entry| entry.permission == Permission::Deny);
-        config.super_users.contains(requester.principal)
+        config.super_users.contains(&requester.principal.without_groups())
             || (!denies.into_iter().any(names_operation)
                 && (allows.into_iter().any(|entry| names_operation(entry) || implies(entry))
                     || (for_resource.is_empty() && config.allow_everyone_if_no_acl_found)))
@@ -333,7 +378,8 @@ mod tests {
         let names = prop::sample::select(vec!["a", "ab", "abc", "b", "*"]);
         let types = prop::sample::select(vec![ResourceType::Topic, ResourceType::Group]);
         let patterns = prop::sample::select(PatternType::ALL.to_vec());
-        let principals = prop::sample::select(vec!["User:p", "User:q", "User:*", "Group:p"]);
+        let principals =
+            prop::sample::select(vec!["User:p", "User:q", "User:*", "Group:p", "Group:q", "Group:*"]);
         let hosts = prop::sample::select(vec!["*", "127.0.0.1", "127.0.0.2"]);
         let operations = prop::sample::select(Operation::ALL.to_vec());
         let permissions = prop::sample::select(Permission::ALL.to_vec());
@@ -355,6 +401,7 @@ mod tests {
         fn decisions_match_a_linear_scan_of_all_entries(
             entries in prop::collection::vec(any_entry(), 0..12),
             allow_everyone: bool,
+            groups in prop::sample::subsequence(vec!["p", "q"], 0..=2),
             super_user in prop::option::of(prop::sample::select(vec!["p", "q"])),
         ) {
             let mut acls = Acls::default();
@@ -363,7 +410,7 @@ mod tests {
                 super_users: super_user.map(Principal::user).into_iter().collect(),
                 allow_everyone_if_no_acl_found: allow_everyone,
             };
-            let principal = Principal::user("p");
+            let principal = Principal::user("p").with_groups(groups);
             let requester = Requester { principal: &principal, host: HOST };
             for name in ["a", "ab", "abcd", "c"] {
                 for operation in Operation::ALL {

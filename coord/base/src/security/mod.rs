@@ -8,6 +8,7 @@
 //! - [`credentials`]: SCRAM credentials;
 //! - [`decoy`]: fake SCRAM parameters for unknown users;
 //! - [`mapping`]: the mapping of certificate subjects to user names;
+//! - [`name_list`]: the encoding of a principal's aliases and groups;
 //! - [`quotas`]: client quotas;
 //! - [`rate`]: usage rates and throttle times;
 //! - [`sasl`]: the server side of a SCRAM exchange;
@@ -21,6 +22,7 @@ pub mod authorizer;
 pub mod credentials;
 pub mod decoy;
 pub mod mapping;
+pub mod name_list;
 pub mod principal;
 pub mod quotas;
 pub mod rate;

@@ -1,25 +1,35 @@
 //! Principals: the identities of clients.
 
+use std::collections::BTreeSet;
 use std::fmt;
+use std::hash::{Hash, Hasher};
 use std::sync::{Arc, LazyLock};
 
 /// The type of all principals that this broker assigns.
 pub const USER: &str = "User";
+
+/// Precedes the name of a group in ACLs and `super.users`.
+pub const GROUP_PREFIX: &str = "Group:";
 
 /// A principal as Kafka writes it: `User:alice`.
 ///
 /// JDK versions and earlier releases of this broker spell some certificate subjects differently. Those
 /// spellings are the principal's aliases: an ACL, super user or quota that names one of them applies too.
 /// Use [`Principal::is`] for comparisons.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
+///
+/// A user with an OAuth token may also be a member of groups. Principals with different groups are unequal,
+/// so that they never share a cached decision. Use [`Principal::without_groups`] to identify the user.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Principal {
     text: Arc<str>,
     aliases: Option<Arc<[Principal]>>,
+    /// Never empty. Clones compare by pointer, whatever the number of groups.
+    groups: Option<Arc<BTreeSet<String>>>,
 }
 
 impl Principal {
     pub fn user(name: &str) -> Principal {
-        Principal { text: format!("{USER}:{name}").into(), aliases: None }
+        Principal { text: format!("{USER}:{name}").into(), aliases: None, groups: None }
     }
 
     /// Creates a user from the first name, with the remaining names as aliases. `None` if `names` is empty.
@@ -31,6 +41,19 @@ impl Principal {
         Some(Principal { aliases, ..first })
     }
 
+    /// The same user as a member of exactly these groups.
+    #[must_use]
+    pub fn with_groups(self, names: impl IntoIterator<Item = impl Into<String>>) -> Principal {
+        let groups: BTreeSet<String> = names.into_iter().map(Into::into).collect();
+        Principal { groups: (!groups.is_empty()).then(|| Arc::new(groups)), ..self }
+    }
+
+    /// The same user as a member of no group.
+    #[must_use]
+    pub fn without_groups(&self) -> Principal {
+        Principal { text: Arc::clone(&self.text), aliases: self.aliases.clone(), groups: None }
+    }
+
     /// The principal of unauthenticated clients.
     pub fn anonymous() -> Principal {
         static ANONYMOUS: LazyLock<Principal> = LazyLock::new(|| Principal::user("ANONYMOUS"));
@@ -40,7 +63,11 @@ impl Principal {
     /// Parses `TYPE:NAME`. Both parts must be non-empty.
     pub fn parse(text: &str) -> Option<Principal> {
         let (kind, name) = text.split_once(':')?;
-        (!kind.is_empty() && !name.is_empty()).then(|| Principal { text: text.into(), aliases: None })
+        (!kind.is_empty() && !name.is_empty()).then(|| Principal {
+            text: text.into(),
+            aliases: None,
+            groups: None,
+        })
     }
 
     /// The type, nearly always `User`.
@@ -71,6 +98,26 @@ impl Principal {
     /// Whether `TYPE:NAME` names this principal or one of its aliases.
     pub fn is(&self, text: &str) -> bool {
         self.as_str() == text || self.aliases().iter().any(|alias| alias.as_str() == text)
+    }
+
+    /// The names of the user's groups, sorted.
+    pub fn groups(&self) -> impl Iterator<Item = &str> {
+        self.groups.iter().flat_map(|groups| groups.iter().map(String::as_str))
+    }
+
+    pub fn has_groups(&self) -> bool {
+        self.groups.is_some()
+    }
+
+    pub fn is_member_of(&self, group: &str) -> bool {
+        self.groups.as_ref().is_some_and(|groups| groups.contains(group))
+    }
+}
+
+/// Omits the groups, of which there may be hundreds.
+impl Hash for Principal {
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        self.text.hash(state);
     }
 }
 

@@ -11,7 +11,7 @@ use crate::sources::ConfigError;
 use crate::sources::merged::MergedConfig;
 
 /// Security settings that no client has, so that a variable of this name is meant for a broker.
-const BROKER_ONLY: [&str; 26] = [
+const BROKER_ONLY: [&str; 27] = [
     "admin_tls_required",
     "admin_token_file",
     "allow_everyone_if_no_acl_found",
@@ -27,6 +27,7 @@ const BROKER_ONLY: [&str; 26] = [
     "sasl_enabled_mechanisms",
     "sasl_oauthbearer_expected_audience",
     "sasl_oauthbearer_expected_issuer",
+    "sasl_oauthbearer_groups_claim_name",
     "sasl_oauthbearer_jwks_endpoint_url",
     "sasl_plain_without_tls",
     "ssl_client_auth",

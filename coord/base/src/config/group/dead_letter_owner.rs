@@ -6,13 +6,16 @@
 //!
 //! ```text
 //! owner := address | for the principal's name and each alias: " " | length in bytes | ":" | name
+//!          | for each group: " g" | length in bytes | ":" | name
 //! ```
 
 use std::fmt;
 use std::net::IpAddr;
 
 use crate::security::acl::CLUSTER_NAME;
-use crate::security::{AccessRights, Acls, AuthorizerConfig, Operation, Principal, Requester, ResourceType};
+use crate::security::{
+    AccessRights, Acls, AuthorizerConfig, Operation, Principal, Requester, ResourceType, name_list,
+};
 
 /// The group config that stores the owner, from format version 3. Clients can neither see nor set it. If it
 /// is absent, dead letters are written without authorization.
@@ -21,6 +24,7 @@ pub const DEAD_LETTER_OWNER: &str = "errors.deadletterqueue.owner";
 /// The client identity that ACLs are evaluated against.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DeadLetterOwner {
+    /// Has the groups that the client had when it set the topic.
     pub principal: Principal,
     /// The client's address.
     pub host: IpAddr,
@@ -28,8 +32,8 @@ pub struct DeadLetterOwner {
 
 impl fmt::Display for DeadLetterOwner {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}", self.host)?;
-        self.principal.names().try_for_each(|name| write!(f, " {}:{name}", name.len()))
+        let names = name_list::encode(" ", self.principal.names());
+        write!(f, "{}{names}{}", self.host, name_list::encode(" g", self.principal.groups()))
     }
 }
 
@@ -37,14 +41,9 @@ impl DeadLetterOwner {
     /// Parses the value of [`DEAD_LETTER_OWNER`].
     pub fn parse(text: &str) -> Option<DeadLetterOwner> {
         let (host, mut rest) = text.split_at(text.find(' ')?);
-        let mut names = Vec::new();
-        while !rest.is_empty() {
-            let (length, after) = rest.strip_prefix(' ')?.split_once(':')?;
-            let (name, after) = after.split_at_checked(length.parse().ok()?)?;
-            names.push(name);
-            rest = after;
-        }
-        Some(DeadLetterOwner { principal: Principal::user_with_aliases(names)?, host: host.parse().ok()? })
+        let user = Principal::user_with_aliases(name_list::take(" ", &mut rest))?;
+        let principal = user.with_groups(name_list::take(" g", &mut rest));
+        rest.is_empty().then_some(DeadLetterOwner { principal, host: host.parse().ok()? })
     }
 
     /// Returns the first permission, with its topic, that the owner lacks to copy records from `source` to
@@ -86,7 +85,12 @@ mod tests {
         for names in [&["ann"][..], &["ann 5:admin"], &[" é\n "], &["CN=a\\=b", "CN=a=b"]] {
             assert_eq!(DeadLetterOwner::parse(&owner(names).to_string()), Some(owner(names)));
         }
-        for invalid in ["", "::1", "::1 4:ann", "::1 2:ann", "::1 1:é", "host 3:ann"] {
+        let ann = owner(&["ann g1:a"]);
+        let member = DeadLetterOwner { principal: ann.principal.with_groups(["b g1:c", "é"]), ..ann };
+        assert_eq!(DeadLetterOwner::parse(&member.to_string()), Some(member));
+        for invalid in
+            ["", "::1", "::1 g1:a", "::1 3:ann g2:a", "::1 4:ann", "::1 2:ann", "::1 1:é", "host 3:ann"]
+        {
             assert_eq!(DeadLetterOwner::parse(invalid), None, "{invalid}");
         }
     }

@@ -17,6 +17,7 @@ Examples:
   brokerctl acl add User:alice --topic orders --operation write             # a producer
   brokerctl acl add User:bob --topic orders --group shop --operation read   # a consumer
   brokerctl acl add User:'*' --topic 'public-*' --operation read            # all users, by prefix
+  brokerctl acl add Group:billing --topic 'billing-*' --operation all       # a team
 
 A deny ACL takes precedence over any allow ACL. Allowing read, write, delete or alter implies describe.";
 
@@ -47,7 +48,7 @@ pub(crate) struct ListArgs {
 #[derive(Debug, Args)]
 #[command(after_help = NOTES)]
 pub(crate) struct EntryArgs {
-    /// Principal, such as User:alice, or User:* for all users
+    /// Principal, such as User:alice, User:* for all users, or Group:NAME for a group in OAuth tokens
     principal: String,
     /// Topic name, or a prefix followed by * (repeatable)
     #[arg(long)]
