@@ -300,3 +300,20 @@ fn a_queue_that_cannot_write_its_dead_letters_is_reported_as_blocked() {
     wait_until(|| try_brokerctl(&broker, "cluster --check", "").is_ok());
     case.assert_receives("--share NAME", 29);
 }
+
+#[test]
+fn the_cause_of_a_blocked_queue_needs_access_to_the_configs_of_its_group() {
+    let authorizer = "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer";
+    let settings = [SETTINGS[0], authorizer, "allow.everyone.if.no.acl.found=true"];
+    let broker = RunningBroker::start(&settings.map(|setting| ["--set", setting]).concat());
+    let case = Case::new(&[&broker], "jobs");
+    case.run("config set group NAME errors.deadletterqueue.topic.name=dlq.secret");
+    case.run("group reset NAME --share --topic NAME --to-earliest --execute");
+    case.run("consume NAME --share NAME --reject --count 1");
+    let problem = || try_brokerctl(&broker, "cluster --check", "").err().map(|error| error.1);
+    wait_until(|| problem().is_some_and(|problem| problem.contains("dlq.secret")));
+
+    case.run("acl add User:ANONYMOUS --group NAME --operation read");
+    let problem = problem().unwrap();
+    assert!(problem.contains("group 'jobs' cannot write") && !problem.contains("dlq.secret"), "{problem}");
+}
