@@ -6,7 +6,7 @@ use coord::config::{effective_config, topic_config};
 use coord::names;
 use coord::security::{Operation, ResourceType};
 use coord::types::BrokerId;
-use kafka_client::{NewTopic, PartitionsByBroker, TopicPartition};
+use kafka_client::{NewTopic, TopicPartition};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -41,14 +41,8 @@ pub(crate) async fn list(operator: Operator<'_>, request: &Request) -> Result<Re
     let active = view.active();
     let replicas = kafka::replicas(page.items.iter().copied(), |broker| active.contains(broker));
     // Only the topics of this page are queried, with a fixed number of requests per broker.
-    let mut leaders = PartitionsByBroker::default();
-    for topic in &page.items {
-        for (index, partition) in topic.indexed_partitions() {
-            if active.contains(&partition.leader) {
-                leaders.add(partition.leader.0, &topic.name, index.0);
-            }
-        }
-    }
+    let leaders =
+        kafka::topic_leaders(page.items.iter().copied()).only_on(|id| active.contains(&BrokerId(id)));
     let client = Operator::node(operator.admin).client();
     let (logs, sizes) = futures::join!(client.log_ranges(&leaders), client.partition_sizes(&replicas));
     let mut topic_bytes: BTreeMap<&str, u64> = BTreeMap::new();

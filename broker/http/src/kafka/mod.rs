@@ -26,7 +26,7 @@ pub use positions::Positions;
 pub use retry::ProducerLease;
 pub use routing::{
     all_leaders, leader, leaders, leaders_in, partition_indexes, partitions_to_read, replicas,
-    require_leader, selected_partitions,
+    require_leader, selected_partitions, topic_leaders,
 };
 pub use transport::Client;
 pub use view::MetadataView;

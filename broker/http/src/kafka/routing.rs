@@ -72,11 +72,12 @@ pub fn leaders<'a>(
 
 /// The leaders of all partitions in the cluster.
 pub fn all_leaders(view: &MetadataView) -> PartitionsByBroker {
-    by_leader(
-        view.topics
-            .iter()
-            .flat_map(|topic| partition_indexes(topic).map(move |partition| (&**topic, partition))),
-    )
+    topic_leaders(view.topics.iter())
+}
+
+/// The leaders of all partitions of `topics`.
+pub fn topic_leaders<'a>(topics: impl Iterator<Item = &'a Arc<TopicImage>>) -> PartitionsByBroker {
+    by_leader(topics.flat_map(|topic| partition_indexes(topic).map(move |partition| (&**topic, partition))))
 }
 
 /// The replicas of `topics` on the brokers that `include` accepts.

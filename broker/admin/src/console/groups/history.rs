@@ -58,10 +58,11 @@ async fn run_round(admin: &Admin) -> Option<usize> {
 }
 
 async fn sample(admin: &Admin, view: &MetadataView, groups: &[&GroupListing]) {
-    for (id, lags) in lag::fetch_lags(&Operator::node(admin).client(), view, groups).await {
+    lag::visit_lags(&Operator::node(admin).client(), view, groups, &mut |group, lags| {
         let topics = lags.keys().map(|partition| partition.topic.as_str()).collect();
-        admin.lag_history.record(&id, lag::total(&lags), &topics, wall_clock_ms().0);
-    }
+        admin.lag_history.record(&group.id, lag::total(&lags), &topics, wall_clock_ms().0);
+    })
+    .await;
 }
 
 /// A group's history, with a new sample if one is due. Null if it covers a topic that the caller cannot see.

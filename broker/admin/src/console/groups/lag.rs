@@ -13,6 +13,9 @@ use broker_http::kafka::MetadataView;
 use broker_http::kafka::{self, Client};
 
 const CONCURRENT_DESCRIBES: usize = 16;
+const GROUPS_PER_BATCH_MAX: usize = 500;
+/// The limit on the groups of a batch times the partitions that each of them could read.
+const POSITIONS_PER_BATCH: usize = 100_000;
 
 /// The partitions that a group reads, with their committed offsets.
 pub(crate) type Progress = BTreeMap<TopicPartition, Option<i64>>;
@@ -58,13 +61,43 @@ pub(crate) fn is_complete(lags: &Lags) -> bool {
     lags.values().all(Option::is_some)
 }
 
-/// The lags of each group whose coordinator responds, by group id. Lag is only known for the topics in
-/// `view`.
-pub(crate) async fn fetch_lags(
+/// Passes the lags of each group whose coordinator responds to `visit`, in any order. Lag is only known for
+/// the topics in `view`.
+///
+/// Groups are fetched in batches, so that memory does not grow with the product of groups and partitions.
+/// Each log's range is fetched once.
+pub(crate) async fn visit_lags<'a>(
     client: &Client<'_>,
     view: &MetadataView,
-    groups: &[&GroupListing],
-) -> BTreeMap<String, Lags> {
+    groups: &[&'a GroupListing],
+    visit: &mut dyn FnMut(&'a GroupListing, Lags),
+) {
+    let partition_count: usize = view.topics.iter().map(|topic| topic.partitions.len()).sum();
+    let batch_size = (POSITIONS_PER_BATCH / partition_count.max(1)).clamp(1, GROUPS_PER_BATCH_MAX);
+    let (mut logs, mut failed_brokers) = (BTreeMap::new(), BTreeSet::new());
+    for batch in groups.chunks(batch_size) {
+        let consumers = fetch_progress(client, view, batch, visit).await;
+        let partitions = consumers.iter().flat_map(|(_, progress)| progress.keys());
+        let unknown: BTreeSet<_> = partitions.filter(|partition| !logs.contains_key(*partition)).collect();
+        // A leader that does not respond costs only one timeout.
+        let leaders = kafka::leaders(view, unknown).only_on(|broker| !failed_brokers.contains(&broker));
+        let fetched = client.log_ranges(&leaders).await;
+        failed_brokers.extend(fetched.failed_brokers());
+        logs.extend(fetched.found);
+        for (group, progress) in consumers {
+            visit(group, lags(progress, &logs));
+        }
+    }
+}
+
+/// Returns the progress of the consumer groups. Share groups go to `visit_share`, because their coordinator
+/// computes their lag.
+async fn fetch_progress<'a>(
+    client: &Client<'_>,
+    view: &MetadataView,
+    groups: &[&'a GroupListing],
+    visit_share: &mut dyn FnMut(&'a GroupListing, Lags),
+) -> Vec<(&'a GroupListing, Progress)> {
     let [consumer_ids, share_ids] = [false, true].map(|is_share| {
         let selected = groups.iter().filter(|group| group.is_share() == is_share);
         by_coordinator(selected.map(|group| (group.coordinator, group.id.as_str())))
@@ -75,18 +108,20 @@ pub(crate) async fn fetch_lags(
     )
     .await;
     let listings: BTreeMap<&str, &GroupListing> = groups.iter().map(|group| (&*group.id, *group)).collect();
+    for (id, result) in shares.into_iter().flatten().flatten() {
+        if let (Some(listing), Ok(offsets)) = (listings.get(&*id), result) {
+            visit_share(
+                listing,
+                offsets.0.into_iter().map(|(partition, offset)| (partition, offset.lag)).collect(),
+            );
+        }
+    }
     let committed = committed.into_iter().flatten().flatten();
     let committed = committed.filter_map(|(id, result)| Some((*listings.get(&*id)?, result.ok()?)));
     let described = committed.map(|(listing, committed)| async move {
         let group =
             if listing.state == "Empty" { None } else { client.describe_group(&listing.id).await.ok() };
-        (listing.id.clone(), progress(view, &listing.protocol_type, group.as_ref(), &committed))
+        (listing, progress(view, &listing.protocol_type, group.as_ref(), &committed))
     });
-    let consumers: Vec<_> = stream::iter(described).buffer_unordered(CONCURRENT_DESCRIBES).collect().await;
-    let partitions: BTreeSet<_> = consumers.iter().flat_map(|(_, progress)| progress.keys()).collect();
-    let logs = client.log_ranges(&kafka::leaders(view, partitions)).await.found;
-    let shares = shares.into_iter().flatten().flatten().filter_map(|(id, result)| {
-        Some((id, result.ok()?.0.into_iter().map(|(partition, offset)| (partition, offset.lag)).collect()))
-    });
-    consumers.into_iter().map(|(id, progress)| (id, lags(progress, &logs))).chain(shares).collect()
+    stream::iter(described).buffer_unordered(CONCURRENT_DESCRIBES).collect().await
 }

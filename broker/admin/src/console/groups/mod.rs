@@ -9,7 +9,9 @@ mod lag;
 pub(crate) mod offsets;
 mod share;
 
-use kafka_client::{GroupDescription, GroupMember};
+use std::collections::BTreeMap;
+
+use kafka_client::{GroupDescription, GroupListing, GroupMember};
 use serde_json::{Value, json};
 
 use crate::console::list::{PageRequest, matches_id_and_state};
@@ -26,11 +28,15 @@ pub(crate) async fn list(operator: Operator<'_>, request: &Request) -> Result<Re
         groups.found.iter().filter(|group| matches_id_and_state(&request.query, &group.id, &group.state)),
     );
     // Lag is computed only for the groups on this page.
-    let lags = lag::fetch_lags(&client, &view, &page.items).await;
+    let mut rows = BTreeMap::new();
+    lag::visit_lags(&client, &view, &page.items, &mut |group, lags| {
+        rows.insert(&group.id, listing_json(group, Some(&lags)));
+    })
+    .await;
     Ok(Response::json(
         &page
             .with_failed_brokers(groups.failed_brokers())
-            .map(|group| listing_json(group, lags.get(&group.id))),
+            .map(|group| rows.remove(&group.id).unwrap_or_else(|| listing_json(group, None))),
     ))
 }
 
@@ -40,26 +46,19 @@ pub(crate) async fn list_for_topic(
     request: &Request,
     name: &str,
 ) -> Result<Response, Response> {
-    const GROUP_BATCH_SIZE: usize = 500;
-    const POSITIONS_PER_BATCH: usize = 100_000;
     let (page_request, client, mut view) =
         (PageRequest::from_query(&request.query)?, operator.client(), operator.view().await?);
     view.topics = [operator.topic(name).await?].into();
-    let (groups, mut rows) = (client.list_groups_on(&view.active_ids(), &[], &[]).await, Vec::new());
-    let batch_size =
-        (POSITIONS_PER_BATCH / view.topics[0].partitions.len().max(1)).clamp(1, GROUP_BATCH_SIZE);
-    for batch in groups.found.chunks(batch_size) {
-        let mut lags = lag::fetch_lags(&client, &view, &batch.iter().collect::<Vec<_>>()).await;
-        for group in batch {
-            let mut lags = lags.remove(&group.id).unwrap_or_default();
-            lags.retain(|partition, _| partition.topic == name);
-            rows.extend((!lags.is_empty()).then(|| listing_json(group, Some(&lags))));
-        }
-    }
-    Ok(Response::json(&page_request.page(rows).with_failed_brokers(groups.failed_brokers())))
+    let (groups, mut rows) = (client.list_groups_on(&view.active_ids(), &[], &[]).await, BTreeMap::new());
+    lag::visit_lags(&client, &view, &Vec::from_iter(&groups.found), &mut |group, mut lags| {
+        lags.retain(|partition, _| partition.topic == name);
+        rows.extend((!lags.is_empty()).then(|| (&group.id, listing_json(group, Some(&lags)))));
+    })
+    .await;
+    Ok(Response::json(&page_request.page(rows.into_values()).with_failed_brokers(groups.failed_brokers())))
 }
 
-fn listing_json(group: &kafka_client::GroupListing, lags: Option<&lag::Lags>) -> Value {
+fn listing_json(group: &GroupListing, lags: Option<&lag::Lags>) -> Value {
     json!({
         "id": group.id,
         "state": group.state,
