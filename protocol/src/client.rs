@@ -2,11 +2,13 @@
 //! and acks.
 //!
 //! - `address`: parsing and formatting broker addresses;
+//! - [`connections`]: the sort orders and the limit of a list of connections;
 //! - [`isolation`]: filtering aborted transactions;
 //! - [`lag`]: the definition of a group's lag;
 //! - [`text`]: decoding text files, and escaping names for display.
 
 mod address;
+pub mod connections;
 pub mod isolation;
 pub mod lag;
 pub mod text;

@@ -34,6 +34,7 @@ static FILES: &[File] = files! {
     "chart.js" "text/javascript; charset=utf-8",
     "clients.js" "text/javascript; charset=utf-8",
     "configs.js" "text/javascript; charset=utf-8",
+    "connections.js" "text/javascript; charset=utf-8",
     "diff.js" "text/javascript; charset=utf-8",
     "dom.js" "text/javascript; charset=utf-8",
     "format.js" "text/javascript; charset=utf-8",

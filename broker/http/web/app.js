@@ -3,6 +3,7 @@
 import * as api from "./api.js";
 import * as brokers from "./brokers.js";
 import * as clients from "./clients.js";
+import * as connections from "./connections.js";
 import { h, name, note } from "./dom.js";
 import * as groups from "./groups.js";
 import { logOut, storedToken } from "./login.js";
@@ -22,6 +23,7 @@ const PAGES = [
   { title: "Schemas", path: "schemas", show: schemas.show },
   { title: "Consumer groups", path: "groups", show: groups.show },
   { title: "Transactions", path: "transactions", show: transactions.show },
+  { title: "Connections", path: "connections", show: connections.show, needs: "may_describe_cluster" },
   { title: "Clients", path: "clients", show: clients.show, needs: "may_describe_configs" },
   { title: "Quorum", path: "quorum", show: quorum.show, needs: "may_describe_cluster" },
   { title: "Znodes", path: "znodes", show: znodes.show, needs: "is_super_user" },

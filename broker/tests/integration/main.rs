@@ -10,6 +10,7 @@ mod client_metrics;
 mod clocks;
 mod cluster;
 mod connection_moves;
+mod connections;
 mod console;
 mod controllers;
 mod coordinators;

@@ -503,6 +503,10 @@ fn cases() -> Vec<Case> {
         RestoreTopic 0 [Cluster Alter "kafka-cluster"] restore_topic::RestoreTopicRequest::default();
         ReclaimBackup 0 [Cluster Alter "kafka-cluster"] reclaim_backup::ReclaimBackupRequest::default();
         ListQuarantine 0 [Cluster Describe "kafka-cluster"] list_quarantine::ListQuarantineRequest::default();
+        DescribeConnections 0 [Cluster Describe "kafka-cluster", Topic Describe "t"] DescribeConnectionsRequest {
+            topic: Some("t".into()),
+            ..Default::default()
+        };
         SchemaLog 0 [Cluster Alter "kafka-cluster"] schema_log::SchemaLogRequest::default();
         CloneTopic 0 [Topic Read "t", Topic DescribeConfigs "t", Topic Create "copy", Topic Write "copy"] clone_topic::CloneTopicRequest {
             source: "t".into(),

@@ -48,6 +48,13 @@ impl PartitionsByBroker {
         self.0.into_iter().map(|entry| PartitionsByBroker([entry].into()))
     }
 
+    /// Keeps the partitions of the brokers that `keep` accepts.
+    #[must_use]
+    pub fn only_on(mut self, keep: impl Fn(i32) -> bool) -> PartitionsByBroker {
+        self.0.retain(|broker, _| keep(*broker));
+        self
+    }
+
     /// Adds a partition to those that `broker` is queried for.
     pub fn add(&mut self, broker: i32, topic: &str, partition: i32) {
         let topics = self.0.entry(broker).or_default();

@@ -49,6 +49,7 @@ macro_rules! if_in_oracle {
     (accept_log_loss $body:block) => {};
     (append_dead_letters $body:block) => {};
     (copy_records $body:block) => {};
+    (describe_connections $body:block) => {};
     (describe_log_damage $body:block) => {};
     (read_replica $body:block) => {};
     (report_replicas $body:block) => {};

@@ -2,6 +2,7 @@
 "use strict";
 
 const assert = require("node:assert/strict");
+const net = require("node:net");
 const path = require("node:path");
 const { chromium } = require("playwright-core");
 const { DOCUMENTS, fill, MARKUP, QUEUE, TOKEN, TURNED } = require("./data.js");
@@ -256,6 +257,19 @@ const TESTS = {
     await dialog(page).getByRole("button", { name: "Delete" }).click();
     await page.getByText("No quotas.").waitFor();
   },
+  "a connection is found, and its client id stays text": async (page) => {
+    const cluster = await (await fetch(`${home}v1/cluster`, { headers: { Authorization: `Bearer ${TOKEN}` } })).json();
+    const id = Buffer.from(MARKUP);
+    const socket = net.connect(cluster.brokers[0].port, cluster.brokers[0].host).unref();
+    // ApiVersions v0: the length, API key, version, correlation id and client id.
+    socket.write(Buffer.from([0, 0, 0, 10 + id.length, 0, 18, 0, 0, 0, 0, 0, 1, 0, id.length, ...id]));
+    await new Promise((resolve) => socket.once("data", resolve));
+    await go(page, "connections?search=ONERROR");
+    await text(page, MARKUP);
+    await text(page, `${socket.localAddress}:${socket.localPort}`);
+    await page.getByLabel("Topic").fill("letters");
+    await text(page, "No connections found.");
+  },
   "a client metrics subscription is added, changed and deleted": async (page) => {
     await go(page, "clients");
     await button(page, "Add subscription");
@@ -296,7 +310,8 @@ const TESTS = {
 const PAGES = {
   overview: "", topics: "topics", records: "topics/letters", open: "topics/documents?from=oldest", partitions: "topics/letters/partitions", configs: "topics/letters/configs",
   queue: `groups?id=${encodeURIComponent(QUEUE)}`,
-  groups: "groups", group: `groups?id=${encodeURIComponent(MARKUP)}`, transactions: "transactions", clients: "clients", quorum: "quorum", users: "users", znodes: "znodes",
+  groups: "groups", group: `groups?id=${encodeURIComponent(MARKUP)}`, transactions: "transactions", connections: "connections",
+  clients: "clients", quorum: "quorum", users: "users", znodes: "znodes",
 };
 
 /** No page is wider than its window. */

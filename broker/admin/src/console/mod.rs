@@ -8,6 +8,7 @@ mod acls;
 mod client_metrics;
 mod cluster;
 mod configs;
+mod connections;
 pub(crate) mod groups;
 mod list;
 mod permissions;
@@ -110,6 +111,7 @@ fn route<'a>(operator: Operator<'a>, request: &'a mut Request, path: &'a [&'a st
         ("GET", ["history"]) => cluster::history(operator, request).boxed_local(),
         ("GET", ["brokers", id, "configs"]) => configs::describe_broker(operator, id).boxed_local(),
         ("GET", ["brokers", id, "disks"]) => cluster::disks(operator, id).boxed_local(),
+        ("GET", ["connections"]) => connections::list(operator, request).boxed_local(),
         ("GET", ["topics"]) => topics::list(operator, request).boxed_local(),
         ("POST", ["topics"]) => topics::create(operator, request).boxed_local(),
         ("GET", ["topics", topic]) => topics::describe(operator, request, topic).boxed_local(),

@@ -218,6 +218,8 @@ supported_apis! {
     SchemaLog 0..=0 by schemas::schema_log on Broker needs [Cluster Alter];
     /// Carries a request to the schema registry.
     SchemaRegistry 0..=0 by schemas::schema_registry on Broker needs [Topic Describe, Topic Write, Topic Delete, Topic AlterConfigs, Cluster AlterConfigs];
+    /// Used by `brokerctl connection list` and the console.
+    DescribeConnections 0..=0 by cluster::describe_connections on Broker needs [Cluster Describe, Topic Describe];
 }
 
 /// Looks up a supported API by key.

@@ -17,7 +17,7 @@ mod responses;
 
 pub use close_reason::CloseReason;
 
-use std::cell::{Cell, OnceCell, RefCell};
+use std::cell::{Cell, OnceCell, Ref, RefCell};
 use std::collections::VecDeque;
 use std::net::SocketAddr;
 use std::os::fd::OwnedFd;
@@ -41,7 +41,9 @@ use futures::future::{BoxFuture, LocalBoxFuture};
 use protocol::ApiKey;
 use protocol::wire::Few;
 use tokio::sync::Mutex;
+use uuid::Uuid;
 
+use super::activity::{Activity, TopicUse};
 use super::affinity::{Affinity, AffinityDecision};
 use super::frames::FrameReader;
 use super::linger::linger;
@@ -105,6 +107,7 @@ pub struct Connection {
     /// connection closes.
     alive: OnceCell<tokio::sync::watch::Sender<()>>,
     conversion_lock: OnceCell<Arc<Mutex<()>>>,
+    activity: RefCell<Activity>,
     pub(super) affinity: RefCell<Affinity>,
     pub(super) last_progress_ms: Cell<u64>,
     pub(super) is_waiting_for_client: Cell<bool>,
@@ -145,6 +148,7 @@ impl Connection {
             fetch_session: Cell::new(0),
             alive: OnceCell::new(),
             conversion_lock: OnceCell::new(),
+            activity: RefCell::new(Activity::new(Instant::now())),
             affinity: RefCell::default(),
             last_progress_ms: Cell::new(net.now_ms()),
             is_waiting_for_client: Cell::new(false),
@@ -183,6 +187,16 @@ impl Connection {
         }
     }
 
+    /// Records that a request uses a topic, which must exist and be authorized.
+    pub fn record_topic(&self, id: Uuid, usage: TopicUse) {
+        self.activity.borrow_mut().record_topic(id, usage);
+    }
+
+    /// What the connection has done since it was accepted, on any shard.
+    pub fn activity(&self) -> Ref<'_, Activity> {
+        self.activity.borrow()
+    }
+
     /// Lifts the limits on request size and pipelining that apply before authentication.
     pub fn set_authenticated(&self) {
         self.is_authenticated.set(true);
@@ -191,11 +205,14 @@ impl Connection {
     /// Stops reading from the client for `ms`. Requests in flight still get their responses.
     pub fn pause(self: &Rc<Self>, ms: i64) {
         let Ok(ms @ 1..) = u64::try_from(ms) else { return };
-        let until_ms = self.now_ms().saturating_add(ms);
+        let now_ms = self.now_ms();
+        let until_ms = now_ms.saturating_add(ms);
         if until_ms <= self.paused_until_ms.get() {
             return;
         }
-        self.paused_until_ms.set(until_ms);
+        let added_ms = until_ms - self.paused_until_ms.replace(until_ms).max(now_ms);
+        let mut activity = self.activity.borrow_mut();
+        activity.throttled_ms = activity.throttled_ms.saturating_add(added_ms);
         // The timer must not keep the connection alive.
         let connection = Rc::downgrade(self);
         broker_runtime::spawn(async move {
@@ -212,7 +229,8 @@ impl Connection {
         self.busy_time.replace(Some(Duration::ZERO)).unwrap_or_default()
     }
 
-    fn is_paused(&self) -> bool {
+    /// Whether a quota has suspended reading.
+    pub fn is_paused(&self) -> bool {
         self.paused_until_ms.get() > 0 && self.now_ms() < self.paused_until_ms.get()
     }
 
@@ -309,6 +327,7 @@ pub(super) async fn serve_moved(net: Rc<Net>, moved: MovedConnection) {
     state.fetch_session = Cell::new(moved.fetch_session);
     state.busy_time = Cell::new(moved.busy_time);
     state.alive = moved.alive;
+    state.activity = RefCell::new(moved.activity);
     state.affinity = RefCell::new(moved.affinity);
     state.affinity.get_mut().on_moved(net.now_ms());
     if !net.admit_moved(&connection) {
@@ -417,6 +436,7 @@ impl Driver {
             fetch_session: connection.fetch_session.get(),
             busy_time: connection.busy_time.get(),
             alive: connection.alive.clone(),
+            activity: connection.activity().clone(),
             affinity: connection.affinity.take(),
             reader: self.reader,
             last_frame_was_large: self.last_frame_was_large,

@@ -14,6 +14,7 @@ use broker_transport::net::listener::ListenerId;
 use broker_transport::net::tls::Tls;
 use broker_transport::net::zero_copy::ZeroCopySends;
 
+use super::activity::Activity;
 use super::affinity::Affinity;
 use super::connection::{ClientSoftware, serve_moved};
 use super::frames::FrameReader;
@@ -32,6 +33,7 @@ pub struct MovedConnection {
     pub(super) fetch_session: i32,
     pub(super) busy_time: Option<Duration>,
     pub(super) alive: OnceCell<tokio::sync::watch::Sender<()>>,
+    pub(super) activity: Activity,
     pub(super) affinity: Affinity,
     pub(super) reader: FrameReader,
     pub(super) last_frame_was_large: bool,

@@ -2,6 +2,7 @@
 //!
 //! - `accept`: one accept task per listener and shard;
 //! - `connection`: the task of one connection, which sends responses in request order;
+//! - `activity`: its counters, client id and topics, for operators;
 //! - `frames`: splits received bytes into frames, within the memory budget;
 //! - `shared_buffers`: receive buffers for small requests, and buffers for encrypted responses;
 //! - `linger`: closed connections with zero-copy sends still in progress;
@@ -10,6 +11,7 @@
 //!   address.
 
 pub mod accept;
+pub mod activity;
 mod affinity;
 pub mod connection;
 mod frames;

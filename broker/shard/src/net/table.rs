@@ -346,6 +346,16 @@ impl Net {
         self.connections.borrow().values().cloned().collect()
     }
 
+    /// The ids of the open connections, for a scan that yields and must not keep closed ones alive.
+    pub fn connection_ids(&self) -> Vec<u64> {
+        self.connections.borrow().keys().copied().collect()
+    }
+
+    /// A connection, unless it has closed or moved away.
+    pub fn connection(&self, id: u64) -> Option<Rc<Connection>> {
+        self.connections.borrow().get(&id).cloned()
+    }
+
     /// Periodically closes idle and stalled connections. Spawn it once.
     pub async fn sweep(self: Rc<Self>) {
         loop {

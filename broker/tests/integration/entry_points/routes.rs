@@ -84,6 +84,7 @@ pub(super) const CONSOLE: &str = r#"
     - GET /v1/quorum
     - GET /v1/brokers/2/configs
     - GET /v1/brokers/2/disks
+    - GET /v1/connections
     ~ GET /v1/topics
     - POST /v1/topics {"name":"secret2"}
     - GET /v1/topics/secret

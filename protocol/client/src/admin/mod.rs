@@ -4,6 +4,7 @@ mod acls;
 mod backup;
 mod cluster;
 mod configs;
+mod connections;
 mod copy;
 mod damage;
 mod eligible_leaders;
@@ -25,6 +26,7 @@ pub use cluster::{ClusterBroker, ClusterDescription, Feature};
 pub use configs::{
     ConfigChange, ConfigEntry, ConfigOperation, ConfigResource, ResourceKind, TopicConfigValues,
 };
+pub use connections::{ConnectionList, ConnectionQuery};
 pub use copy::{CopyBatches, CopyResult};
 pub use damage::{DamageKind, DamagedRange, DamagedReplica};
 pub use quorum::{Quorum, QuorumMember};

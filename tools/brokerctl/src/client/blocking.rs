@@ -245,6 +245,7 @@ blocking! {
     fn unset_in_topics(topics: &[&str], name: &str) -> ClientResult<()>;
 
     fn describe_cluster() -> ClientResult<ClusterDescription>;
+    fn connections(brokers: &[(i32, bool)], query: ConnectionQuery<'_>) -> ClientResult<ConnectionList>;
     fn isrs_with_eligible_leaders(topics: &[&str]) -> ClientResult<BTreeMap<TopicPartition, Vec<i32>>>;
     fn features() -> ClientResult<Vec<Feature>>;
     fn is_cordoned(broker: i32) -> ClientResult<bool>;

@@ -4,7 +4,7 @@
 //! | file | owns |
 //! |---|---|
 //! | `topic/`, `group/`, `txn/`, `partition/`, `broker/`, `cluster/` | the subcommands of these names |
-//! | `quorum`, `disk`, `config`, `records` | likewise |
+//! | `quorum`, `disk`, `config`, `connection`, `records` | likewise |
 //! | `log`, `rebuild` | `log verify` and `log repair`; `log rebuild` |
 //! | `security/` | `user`, `acl` and `quota` |
 //! | `schema/` | the schema registry, and records with schemas |
@@ -35,6 +35,7 @@ mod broker;
 mod bundle;
 mod cluster;
 mod config;
+mod connection;
 mod consume;
 mod dev;
 mod disk;
@@ -143,6 +144,9 @@ enum Command {
     /// List transactions and abort hanging ones
     #[command(subcommand)]
     Txn(txn::TxnCommand),
+    /// List client connections
+    #[command(subcommand)]
+    Connection(connection::ConnectionCommand),
     /// Describe and alter topic, broker and group configs
     #[command(subcommand)]
     Config(config::ConfigCommand),
@@ -291,6 +295,7 @@ fn dispatch(cli: &Cli, input: &mut dyn io::BufRead, out: &mut dyn Write) -> Resu
         Command::Consume(args) => consume::run(args, &cli.global, out),
         Command::Group(command) => group::run(command, &cli.global, out),
         Command::Txn(command) => txn::run(command, &cli.global, out),
+        Command::Connection(command) => connection::run(command, &cli.global, out),
         Command::Config(command) => config::run(command, &cli.global, out),
         Command::Records(command) => records::run(command, &cli.global, out),
         Command::Cluster(args) => cluster::run(args, &cli.global, out),

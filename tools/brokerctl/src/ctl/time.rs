@@ -100,11 +100,30 @@ pub(crate) fn utc_text(at_ms: i64) -> String {
     format!("{year:04}-{month:02}-{day:02}T{hour:02}:{minute:02}:{second:02}.{millisecond:03}Z")
 }
 
+/// `40 s`, `12 min`, `3 h 5 min`, `2 days`.
+pub(crate) fn duration_text(time: std::time::Duration) -> String {
+    match time.as_secs() {
+        seconds @ 0..120 => format!("{seconds} s"),
+        seconds @ 120..7200 => format!("{} min", seconds / 60),
+        seconds @ 7200..172_800 => format!("{} h {} min", seconds / 3600, seconds / 60 % 60),
+        seconds => format!("{} days", seconds / 86_400),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
 
     const NOW: i64 = 1_700_000_000_000;
+
+    #[test]
+    fn durations_are_formatted_in_a_suitable_unit() {
+        for (seconds, text) in
+            [(0, "0 s"), (119, "119 s"), (120, "2 min"), (11_100, "3 h 5 min"), (200_000, "2 days")]
+        {
+            assert_eq!(duration_text(std::time::Duration::from_secs(seconds)), text);
+        }
+    }
 
     #[test]
     fn every_timestamp_format_is_parsed() {

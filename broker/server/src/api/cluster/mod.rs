@@ -4,6 +4,7 @@ pub(crate) mod add_raft_voter;
 pub(crate) mod alter_replica_log_dirs;
 pub(crate) mod api_versions;
 pub(crate) mod describe_cluster;
+pub(crate) mod describe_connections;
 pub(crate) mod describe_log_dirs;
 pub(crate) mod describe_quorum;
 pub(crate) mod remove_raft_voter;

@@ -44,6 +44,7 @@ use super::old_fetch::read_message_sets;
 use crate::api::call::{Call, HandlerResult};
 use crate::api::old_versions::storage_error;
 use crate::net::DispatchOutcome;
+use crate::net::activity::TopicUse;
 use crate::shard::Shard;
 
 /// Earlier versions have only per-partition limits, and their consumers do not rotate the order of
@@ -274,6 +275,9 @@ fn find_readable(
     partition: &FetchPartition,
 ) -> Result<LocalPartition, ErrorCode> {
     let topic = call.find_readable_topic(image, topic_name(&partition.topic))?;
+    if let Some(connection) = &call.connection {
+        connection.record_topic(topic.id, TopicUse::Consume);
+    }
     let replica = partitions::find_local_partition(&call.shard, topic, partition.partition)?;
     partitions::check_leader_epoch(partition.current_leader_epoch, replica.leader_epoch)?;
     let allows_follower = call.version >= FIRST_VERSION_WITH_RACKS;

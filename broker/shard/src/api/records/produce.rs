@@ -37,6 +37,7 @@ use super::old_produce;
 use crate::api::call::{Call, FatalRequestError, HandlerResult};
 use crate::api::old_versions::storage_error;
 use crate::net::DispatchOutcome;
+use crate::net::activity::TopicUse;
 use crate::shard::Shard;
 
 /// Earlier versions carry message sets.
@@ -251,6 +252,9 @@ fn route(call: &Call, request: &ProduceRequest<'_>) -> (Few<RoutedAppend>, Few<A
         let topic = topic.and_then(|topic| {
             if topic.is_internal() { Err(ErrorCode::INVALID_TOPIC_EXCEPTION) } else { Ok(topic) }
         });
+        if let (Some(connection), Ok(topic)) = (&call.connection, topic) {
+            connection.record_topic(topic.id, TopicUse::Produce);
+        }
         for data in &topic_data.partition_data {
             let leader =
                 topic.and_then(|topic| partitions::find_leader_partition(&call.shard, topic, data.index));

@@ -9,6 +9,7 @@ use protocol::ErrorCode;
 use storage::TopicIdPartition;
 
 use crate::api::call::Call;
+use crate::net::activity::TopicUse;
 
 /// Checks that share groups are enabled, and that the client has the permission on the group.
 pub fn check_group(call: &Call, operation: Operation, group_id: &str) -> Result<(), ErrorCode> {
@@ -28,6 +29,9 @@ pub fn check_named_group(call: &Call, operation: Operation, group_id: &str) -> R
 pub(super) fn find_leader_partition(call: &Call, id: TopicIdPartition) -> Result<LeaderPartition, ErrorCode> {
     let image = call.shard.image();
     let topic = call.find_readable_topic(&image, TopicNameOrId::Id(id.topic_id))?;
+    if let Some(connection) = &call.connection {
+        connection.record_topic(topic.id, TopicUse::Consume);
+    }
     partitions::find_leader_partition(&call.shard, topic, id.partition.0)
 }
 

@@ -161,6 +161,9 @@ impl Driver {
             if was_handshaking && let Some(certificate) = tls.certificate() {
                 self.connection.auth_state.borrow_mut().record_certificate(certificate)?;
             }
+            if was_handshaking && !tls.is_handshaking() {
+                self.connection.activity.borrow_mut().tls_cipher = tls.cipher();
+            }
             Ok(decrypted)
         });
         self.on_received(received);
@@ -192,6 +195,7 @@ impl Driver {
 
     fn on_received(&mut self, bytes: usize) {
         self.net.counters.received_bytes.add(bytes as u64);
+        self.connection.activity.borrow_mut().received_bytes += bytes as u64;
         self.bytes_since_yield += bytes;
         self.connection.last_progress_ms.set(self.net.now_ms());
     }
@@ -239,13 +243,14 @@ impl Driver {
 
     fn start_request(&mut self, frame: Bytes) {
         self.last_frame_was_large = frame.len() >= LARGE_FRAME_BYTES;
+        let received_at = Instant::now();
         let api_key = match frame.first_chunk() {
             Some(key) if !self.connection.auth_state.borrow().awaits_raw_message() => {
+                self.connection.activity.borrow_mut().record_request(&frame, received_at);
                 i16::from_be_bytes(*key)
             }
             _ => ApiKey::SaslAuthenticate as i16,
         };
-        let received_at = Instant::now();
         let in_flight = self.net.progress_signal.begin_work();
         let mut future = (self.net.services.dispatch)(&self.connection, frame);
         let state = match future.as_mut().poll(&mut Context::from_waker(&self.connection.waker)) {

@@ -33,6 +33,7 @@ impl Driver {
             match self.outgoing.poll_send(&mut self.stream, limit, &mut self.zero_copy, counters, cx) {
                 Poll::Ready(Ok(sent)) => {
                     self.net.counters.sent_bytes.add(sent as u64);
+                    self.connection.activity.borrow_mut().sent_bytes += sent as u64;
                     self.bytes_since_yield += sent;
                     self.on_sent();
                     progressed = true;

@@ -36,16 +36,6 @@ impl EtaEstimator {
     }
 }
 
-/// `40 s`, `12 min`, `3 h 5 min`, `2 days`.
-pub(crate) fn duration_text(time: Duration) -> String {
-    match time.as_secs() {
-        seconds @ 0..120 => format!("{seconds} s"),
-        seconds @ 120..7200 => format!("{} min", seconds / 60),
-        seconds @ 7200..172_800 => format!("{} h {} min", seconds / 3600, seconds / 60 % 60),
-        seconds => format!("{} days", seconds / 86_400),
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -61,14 +51,5 @@ mod tests {
         eta.record(start + Duration::from_secs(50), 79.0);
         eta.record(start + Duration::from_secs(60), 99.0);
         assert_eq!(eta.time_left(), None, "the backlog is growing");
-    }
-
-    #[test]
-    fn durations_are_formatted_in_a_suitable_unit() {
-        for (seconds, text) in
-            [(0, "0 s"), (119, "119 s"), (120, "2 min"), (11_100, "3 h 5 min"), (200_000, "2 days")]
-        {
-            assert_eq!(duration_text(Duration::from_secs(seconds)), text);
-        }
     }
 }

@@ -11,7 +11,7 @@ use protocol::status::{self, StatusLine};
 use serde_json::{Value, json};
 
 use super::configs::ConfigToCopy;
-use super::eta::{EtaEstimator, duration_text};
+use super::eta::EtaEstimator;
 use super::groups::GroupState;
 use super::migration::Migration;
 use super::plan::{self, PlannedTopic, TopicState};
@@ -21,6 +21,7 @@ use crate::client::TopicPartition;
 use crate::ctl::CtlError;
 use crate::ctl::schema;
 use crate::ctl::table::{bytes_text, cell, count_text, write_table};
+use crate::ctl::time::duration_text;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// The interval between progress lines if standard error is not a terminal.
