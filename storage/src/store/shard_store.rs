@@ -452,12 +452,6 @@ impl<D: Disk> ShardStore<D> {
         self.shared.has_capacity()
     }
 
-    /// The largest batch that fits in a regular journal file. The append of a larger one may be
-    /// [premature](crate::AppendError::is_premature).
-    pub fn journaled_batch_bytes_max(&self) -> u64 {
-        self.shared.journal.payload_bytes_max()
-    }
-
     /// Waits until there is capacity, or until the store rejects all appends, in which case waiting would not
     /// help.
     pub async fn wait_for_capacity(&self) {

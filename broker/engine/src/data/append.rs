@@ -1,12 +1,12 @@
 //! The appends of one produce request on the owning shard: validation, offset assignment, the journal write
 //! and the wait for acknowledgement.
 
-use std::cell::Cell;
 use std::future::Future;
 use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures::FutureExt;
 use futures::future::Either;
 use protocol::ErrorCode;
 use protocol::compression::{Compression, DecompressionLimit};
@@ -26,7 +26,7 @@ use crate::replication::LeaderAppendError;
 pub const DECOMPRESSED_BATCH_BYTES_MAX: usize = 128 << 20;
 
 /// One partition of a produce request.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub struct PartitionAppend {
     pub id: TopicIdPartition,
     /// The leader epoch in the metadata that the request was routed with.
@@ -97,34 +97,58 @@ pub fn append_all<H: AppendHost>(
     options: AppendOptions,
 ) -> impl Future<Output = Few<AppendResult>> + use<H> {
     // The batches are appended even if the future is dropped.
-    let queued = AppendQueue::call(host, move |host| match oversized::may_wait(&**host, &appends) {
-        false => Either::Left(append_now(host, &appends, options)),
-        true => Either::Right(oversized::append(host, appends, options)),
+    let queued = AppendQueue::call(host, move |host| {
+        let mut deferred = Vec::new();
+        let is_blocked = |id| host.append_queue().oversized.contains(id);
+        let acknowledged = try_append(host, &appends, options, &is_blocked, &mut deferred);
+        match deferred.is_empty() {
+            true => Either::Left(acknowledged),
+            false => Either::Right(oversized::retry(host, acknowledged.boxed_local(), deferred, options)),
+        }
     });
     async move { queued.await.await }
 }
 
-/// Like `append_all`, but bypasses the `AppendQueue`. For callers that already run in one of its jobs.
+/// Like `append_all`, but without queueing or retries. For callers that already run in a job of the
+/// `AppendQueue`, and have checked a condition that may not hold later.
 pub fn append_now<H: AppendHost>(
     host: &Rc<H>,
     appends: &[PartitionAppend],
     options: AppendOptions,
 ) -> impl Future<Output = Few<AppendResult>> + use<H> {
-    try_append(host, appends, options, &Cell::default())
+    try_append(host, appends, options, &|_| false, &mut Vec::new())
 }
 
-/// Like `append_now`. Sets `is_premature` if the store has rejected a batch only until it has made room.
+/// A batch that can be appended once the store has made room for it, or for an earlier batch.
+pub(super) struct Deferred {
+    /// The position in the request.
+    pub(super) index: usize,
+    pub(super) append: PartitionAppend,
+}
+
+/// Like `append_now`. Adds to `deferred` the premature batches, and those that would overtake one or whose
+/// partition `is_blocked`. Their results are retriable errors.
 pub(super) fn try_append<H: AppendHost>(
     host: &Rc<H>,
     appends: &[PartitionAppend],
     options: AppendOptions,
-    is_premature: &Cell<bool>,
+    is_blocked: &dyn Fn(TopicIdPartition) -> bool,
+    deferred: &mut Vec<Deferred>,
 ) -> impl Future<Output = Few<AppendResult>> + use<H> {
     let now_ms = host.wall_clock_ms();
     let mut results = Few::with_capacity(appends.len());
     let mut pending = PendingAcks::new();
-    for append in appends {
-        let stage = || append_one(host, append, options, now_ms, is_premature);
+    for (index, append) in appends.iter().enumerate() {
+        if is_blocked(append.id) || deferred.iter().any(|earlier| earlier.append.id == append.id) {
+            deferred.push(Deferred { index, append: append.clone() });
+            results.push(Err(AppendFailure::new(ErrorCode::KAFKA_STORAGE_ERROR)));
+            continue;
+        }
+        let mut defer = |validated| {
+            let validation = Some(Box::new(Ok(validated)));
+            deferred.push(Deferred { index, append: PartitionAppend { validation, ..append.clone() } });
+        };
+        let stage = || append_one(host, append, options, now_ms, &mut defer);
         match host.append_rejections().guard(append.id, &append.records, || host.now_ms(), stage) {
             Ok(appended) => {
                 let outcome = appended.outcome;
@@ -132,7 +156,7 @@ pub(super) fn try_append<H: AppendHost>(
                 let bytes = append.records.len() as u64;
                 host.count_received(&append.id, u64::try_from(records).unwrap_or(0), bytes);
                 if options.wait_until_durable {
-                    pending.add(results.len(), appended, options.acks_all);
+                    pending.add(index, appended, options.acks_all);
                 }
                 results.push(Ok(AppendSuccess {
                     base_offset: outcome.base_offset.0,
@@ -172,12 +196,13 @@ pub fn ack_error_code(reason: &AckError) -> ErrorCode {
     }
 }
 
+/// Calls `on_premature` if the store rejects the batch only until it has made room.
 fn append_one<H: AppendHost>(
     host: &Rc<H>,
     append: &PartitionAppend,
     options: AppendOptions,
     now_ms: WallClockMs,
-    is_premature: &Cell<bool>,
+    on_premature: &mut dyn FnMut(ValidatedBatch),
 ) -> Result<Appended<H::Disk>, AppendFailure> {
     let log =
         host.store().partition(&append.id).ok_or(AppendFailure::new(ErrorCode::NOT_LEADER_OR_FOLLOWER))?;
@@ -190,16 +215,18 @@ fn append_one<H: AppendHost>(
         Some(validation) if validation.is_ok() || !is_stored() => validation.clone()?,
         _ => records::validate(&append.records, &limits, now_ms.0)?,
     };
-    let append_validated = |batch: &[u8], validated: &ValidatedBatch| {
+    let mut append_validated = |batch: &[u8], summary: &ValidatedBatch| {
         let context = AppendContext {
             leader_epoch: append.leader_epoch,
             now_ms,
             origin: Origin::Client,
             transaction_version: options.transaction_version,
         };
-        let appended = log.append(host, batch, validated, context, options.acks_all);
+        let appended = log.append(host, batch, summary, context, options.acks_all);
         appended.map_err(|error| {
-            is_premature.set(matches!(&error, LeaderAppendError::Log(error) if error.is_premature()));
+            if matches!(&error, LeaderAppendError::Log(error) if error.is_premature()) {
+                on_premature(validated);
+            }
             AppendFailure::with_message(error.code(), error)
         })
     };

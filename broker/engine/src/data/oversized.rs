@@ -2,8 +2,11 @@
 //!
 //! The store rejects such a batch until it has prepared the segment or a larger journal file, and a producer
 //! without retries would lose it. Later batches for the partition wait behind it; other partitions do not.
+//!
+//! A transactional batch is rejected instead: its transaction could end during the wait, and its producer
+//! always retries.
 
-use std::cell::{Cell, RefCell};
+use std::cell::RefCell;
 use std::collections::VecDeque;
 use std::ops::RangeInclusive;
 use std::rc::Rc;
@@ -11,15 +14,15 @@ use std::time::Duration;
 
 use ahash::AHashMap;
 use futures::FutureExt;
-use futures::future::{LocalBoxFuture, join_all};
+use futures::future::{LocalBoxFuture, join, join_all};
 use protocol::wire::Few;
 use storage::{MonotonicMs, TopicIdPartition};
 use tokio::sync::oneshot;
 
-use super::append::{AppendOptions, AppendResult, PartitionAppend, try_append};
+use super::append::{AppendOptions, AppendResult, Deferred, PartitionAppend, try_append};
 use super::host::AppendHost;
 
-/// The backoff doubles within this range, because each attempt validates the batch again.
+/// The backoff doubles within this range, because each attempt may recompress the batch.
 const RETRY_BACKOFF: RangeInclusive<Duration> = Duration::from_millis(5)..=Duration::from_secs(1);
 /// How long after its arrival a batch is retried; below the clients' default request timeout.
 const TIMEOUT_MS: i64 = 20_000;
@@ -37,21 +40,22 @@ struct WaitingBatch {
 #[derive(Default)]
 pub(super) struct WaitingBatches(RefCell<AHashMap<TopicIdPartition, VecDeque<WaitingBatch>>>);
 
-/// Whether any batch is oversized, or must wait behind one that is.
-pub(super) fn may_wait(host: &impl AppendHost, appends: &[PartitionAppend]) -> bool {
-    let (waiting, limit) =
-        (host.append_queue().oversized.0.borrow(), host.store().journaled_batch_bytes_max());
-    appends.iter().any(|append| append.records.len() as u64 > limit || waiting.contains_key(&append.id))
+impl WaitingBatches {
+    pub(super) fn contains(&self, id: TopicIdPartition) -> bool {
+        let waiting = self.0.borrow();
+        !waiting.is_empty() && waiting.contains_key(&id)
+    }
 }
 
-/// Like `append_now`, with retries.
-pub(super) fn append<H: AppendHost>(
+/// Retries the deferred batches of a request, and replaces their results in `first_attempt`.
+pub(super) fn retry<H: AppendHost>(
     host: &Rc<H>,
-    appends: Few<PartitionAppend>,
+    first_attempt: Acknowledgment,
+    deferred: Vec<Deferred>,
     options: AppendOptions,
 ) -> Acknowledgment {
     let deadline_ms = host.now_ms() + TIMEOUT_MS;
-    let enqueue = |append: PartitionAppend| {
+    let enqueue = |Deferred { index, append }| {
         let (id, (appended, receiver)) = (append.id, oneshot::channel());
         let mut waiting = host.append_queue().oversized.0.borrow_mut();
         let has_loop = waiting.contains_key(&id);
@@ -60,24 +64,31 @@ pub(super) fn append<H: AppendHost>(
         if !has_loop {
             host.spawn(retry_loop(Rc::clone(host), id).boxed_local());
         }
-        async { receiver.await.expect("every batch gets a result").await }
+        async move { (index, receiver.await.expect("every batch gets a result").await) }
     };
-    let results = join_all(appends.into_iter().map(enqueue));
-    results.map(|results| results.into_iter().flatten().collect()).boxed_local()
+    let retries = join_all(deferred.into_iter().map(enqueue));
+    Box::pin(async move {
+        let (mut results, retries) = join(first_attempt, retries).await;
+        for (index, retried) in retries {
+            results[index] = retried[0].clone();
+        }
+        results
+    })
 }
 
 /// Appends a partition's waiting batches in order, until none is left.
 async fn retry_loop<H: AppendHost>(host: Rc<H>, id: TopicIdPartition) {
     let waiting = &host.append_queue().oversized.0;
     let next = || waiting.borrow_mut().get_mut(&id)?.pop_front();
-    while let Some(WaitingBatch { append, options, deadline_ms, appended }) = next() {
+    while let Some(WaitingBatch { mut append, options, deadline_ms, appended }) = next() {
         let mut backoff = *RETRY_BACKOFF.start();
         let acknowledgment = loop {
             host.store().wait_for_capacity().await;
-            let is_premature = Cell::new(false);
-            let attempt = try_append(&host, std::slice::from_ref(&append), options, &is_premature);
-            if !is_premature.get() || host.now_ms() >= deadline_ms {
-                break attempt;
+            let mut deferred = Vec::new();
+            let attempt = try_append(&host, &[append], options, &|_| false, &mut deferred);
+            match deferred.pop() {
+                Some(premature) if host.now_ms() < deadline_ms => append = premature.append,
+                _ => break attempt,
             }
             host.sleep(backoff).await;
             backoff = (2 * backoff).min(*RETRY_BACKOFF.end());

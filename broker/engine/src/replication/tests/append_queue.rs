@@ -1,6 +1,8 @@
 //! Tests of appends that wait for capacity in the store, or for the retry of an earlier batch.
 
 use broker_runtime::placement::ShardId;
+use protocol::compression::Compression;
+use storage::config::TopicCompression;
 
 use super::*;
 use crate::data::append::{AppendOptions, PartitionAppend, append_all, append_now};
@@ -85,28 +87,35 @@ fn a_batch_does_not_overtake_one_rejected_with_not_enough_replicas() {
 
 #[test]
 fn pipelined_batches_that_exceed_a_journal_file_need_no_retry_and_keep_their_order() {
-    for cleanup_compact in [false, true] {
+    // The compressed batches are small until the broker decompresses them.
+    for (cleanup_compact, compression) in
+        [(false, Compression::None), (true, Compression::None), (false, Compression::Lz4)]
+    {
         let mut cluster = Cluster::new(1, "1");
         cluster.settle();
         let (host, id) = (Rc::clone(&cluster.nodes[0].process.as_ref().unwrap().host), cluster.id(0));
-        host.store
-            .update_config(id.topic_id, &Rc::new(LogConfig { cleanup_compact, ..LogConfig::default() }));
-        let produce = |value_bytes| {
-            let mut builder = BatchBuilder::new(BatchOptions::default());
-            builder.append(NOW_MS, Some(b"key"), Some(&vec![1; value_bytes]), &[]);
-            let records = builder.build().unwrap().to_vec().into();
-            let append = PartitionAppend { id, leader_epoch: LeaderEpoch(0), records, validation: None };
-            let options = AppendOptions::replicated(Duration::from_secs(30));
-            let options = AppendOptions { wait_until_durable: false, acks_all: false, ..options };
-            append_all(&host, protocol::wire::Few::one(append), options)
+        let config = LogConfig {
+            cleanup_compact,
+            compression: TopicCompression::Uncompressed,
+            ..LogConfig::default()
         };
-        let pipelined = [300_000, 10, 300_000, 300_000, 10].map(produce);
+        host.store.update_config(id.topic_id, &Rc::new(config));
+        let append = |value_bytes: &usize| {
+            let mut builder = BatchBuilder::new(BatchOptions { compression, ..BatchOptions::default() });
+            builder.append(NOW_MS, Some(b"key"), Some(&vec![1; *value_bytes]), &[]);
+            let records = builder.build().unwrap().to_vec().into();
+            PartitionAppend { id, leader_epoch: LeaderEpoch(0), records, validation: None }
+        };
+        let options = AppendOptions::replicated(Duration::from_secs(30));
+        let options = AppendOptions { wait_until_durable: false, acks_all: false, ..options };
+        let requests: [&[usize]; 4] = [&[10, 300_000, 10], &[10], &[300_000, 300_000], &[10]];
+        let pipelined = requests.map(|sizes| append_all(&host, sizes.iter().map(append).collect(), options));
         for _ in 0..100 {
             cluster.advance_time(5);
             cluster.settle();
         }
-        let offsets =
-            pipelined.map(|results| results.now_or_never().unwrap()[0].clone().map(|it| it.base_offset));
-        assert_eq!(offsets, [0, 1, 2, 3, 4].map(Ok));
+        let results = pipelined.into_iter().flat_map(|results| results.now_or_never().unwrap());
+        let offsets: Vec<_> = results.map(|result| result.unwrap().base_offset).collect();
+        assert_eq!(offsets, [0, 1, 2, 3, 4, 5, 6], "{compression:?}");
     }
 }
