@@ -56,13 +56,14 @@ impl TopicCounters {
         logs: impl Iterator<Item = (TopicIdPartition, u64, LogOffsets)>,
     ) -> Topics {
         let mut topics = Topics::default();
+        let mut min_isrs = ahash::AHashMap::new();
         for (id, size_bytes, offsets) in logs {
             let Some(topic) = image.topic_by_id(id.topic_id) else { continue };
             let replicas =
                 topic.partition(id.partition).filter(|state| state.leader == broker).map(|state| {
-                    let min_insync_replicas =
-                        replication_config(&topic.configs, defaults).min_insync_replicas;
-                    ReplicaCounts::from_partition(state, min_insync_replicas, image.format_version())
+                    let parse = || replication_config(&topic.configs, defaults).min_insync_replicas;
+                    let min_isr = *min_isrs.entry(topic.id).or_insert_with(parse);
+                    ReplicaCounts::from_partition(state, min_isr, image.format_version())
                 });
             let stats = topics.entry(topic.id).or_insert_with(|| TopicStats::new(&topic.name));
             stats.size_bytes += size_bytes;
