@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use coord::security::acl::{AclBinding, Operation, PatternType, Permission, ResourceType, WILDCARD};
+use coord::security::principal::GROUP_PREFIX;
 use kafka_client::code_text;
 use protocol::ErrorCode;
 
@@ -157,13 +158,13 @@ fn restricts(denial: &AclBinding, grant: &AclBinding) -> bool {
         (Describe, Read | Write | Delete | Alter) | (DescribeConfigs, AlterConfigs) => true,
         (denied, granted) => denied == granted,
     };
+    let may_match_any_user =
+        |acl: &AclBinding| acl.principal == WILDCARD_PRINCIPAL || acl.principal.starts_with(GROUP_PREFIX);
     let address = |acl: &AclBinding| acl.host.parse::<IpAddr>().ok().map(|address| address.to_canonical());
     (denial.permission, grant.permission) == (Permission::Deny, Permission::Allow)
         && denial.resource_type == grant.resource_type
         && (covers(denial, &grant.resource_name) || covers(grant, &denial.resource_name))
-        && (denial.principal == grant.principal
-            || denial.principal == WILDCARD_PRINCIPAL
-            || grant.principal == WILDCARD_PRINCIPAL)
+        && (denial.principal == grant.principal || may_match_any_user(denial) || may_match_any_user(grant))
         && address(denial).zip(address(grant)).is_none_or(|(denied, granted)| denied == granted)
         && shares_operation
 }
@@ -231,6 +232,13 @@ mod tests {
             assert_eq!(result.omitted.contains_key(&acl(&grant)), is_withheld, "{denial}, {grant}");
             assert_eq!(result.target.contains(&acl(&grant)), !is_withheld, "{denial}, {grant}");
         }
+    }
+
+    #[test]
+    fn any_user_may_be_a_member_of_a_group() {
+        let for_group = |line| AclBinding { principal: "Group:team".to_owned(), ..acl(line) };
+        let (denial, grant) = ("DENY READ logs c *", "ALLOW READ logs ann *");
+        assert!(restricts(&for_group(denial), &acl(grant)) && restricts(&acl(denial), &for_group(grant)));
     }
 
     #[test]
