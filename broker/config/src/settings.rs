@@ -381,6 +381,12 @@ settings! {
     /// order of magnitude slower.
     spin_before_park_us: u64 = 0;
 
+    /// Also write the audit records of administrative changes to the protected topic `__audit_log`. Set it on
+    /// all nodes, including controllers.
+    audit_topic_enable: bool = false;
+    /// Time that `__audit_log` keeps its records. The active controller's value applies.
+    audit_topic_retention_ms: u64 = 7_776_000_000;
+
     /// Principals that bypass all ACLs, such as "User:admin;User:operator". (Kafka: `super.users`)
     super_users as "super.users": Principals = Principals::default();
     /// When ACLs are enforced: "auto" if clients authenticate on any listener, "" never (all clients have

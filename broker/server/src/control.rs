@@ -9,7 +9,7 @@ use bytes::Bytes;
 use coord::replica::AlterPartition;
 use coord::types::BrokerId;
 use coord::znode::words::{ServerInfo, TargetServer};
-use coord::znode::{AdminRequest, ConnectionId};
+use coord::znode::{AdminRequest, ConnectionId, Requester, ZnodeChange};
 use futures::future::LocalBoxFuture;
 use protocol::ErrorCode;
 use protocol::messages::create_topics::CreatableTopic;
@@ -19,7 +19,7 @@ use storage::TopicIdPartition;
 use crate::api::coordinators::coordinator_topic;
 use crate::api::{self, internal_requests};
 use crate::shard::{ControlPlane, InternalRequestError, Shard};
-use crate::zookeeper::{commands, words};
+use crate::zookeeper::{audit, commands, words};
 
 pub(crate) struct Control;
 
@@ -56,13 +56,23 @@ impl ControlPlane for Control {
         Box::pin(async move { api::handle_forwarded(&shard, sender, frame).await })
     }
 
-    fn run_znode_command(&self, shard: Rc<Shard>, connection: ConnectionId, request: AdminRequest) {
+    fn run_znode_command(
+        &self,
+        shard: Rc<Shard>,
+        connection: ConnectionId,
+        requester: Requester,
+        request: AdminRequest,
+    ) {
         runtime::spawn(async move {
             // The tree is still borrowed by the caller.
             runtime::wait_for_next_poll().await;
-            let outcome = commands::execute(&shard, &request).await;
+            let outcome = commands::execute(&shard, &requester, &request).await;
             leader::on_cluster_response(&shard, connection, outcome);
         });
+    }
+
+    fn audit_znode_change(&self, change: &ZnodeChange) {
+        audit::record(change);
     }
 
     fn znode_server_info(&self, shard: &Shard, target: TargetServer) -> ServerInfo {

@@ -2,6 +2,7 @@
 //! those listed before it:
 //!
 //! - `access`: authentication and reloading of credentials;
+//! - `audit`: the records of administrative changes, and their topic;
 //! - `api`: request routing, and the handlers outside the data plane;
 //! - `zookeeper`: ZooKeeper client connections;
 //! - `metrics`: collects the metrics of all parts of a shard;
@@ -13,6 +14,7 @@
 
 pub mod access;
 pub mod api;
+pub mod audit;
 mod control;
 pub mod metrics;
 pub mod task;

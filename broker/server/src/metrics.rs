@@ -94,6 +94,9 @@ fn collect(shard: &Rc<Shard>, samples: &mut Samples) {
     let shard_label = shard.id.to_string();
     let labels = [("shard", shard_label.as_str())];
     shard.metrics.collect(&shard_label, samples);
+    if shard.id == controller::CONTROLLER_SHARD {
+        crate::audit::collect_metrics(samples);
+    }
     if let Some(net) = shard.net.get() {
         net.collect(&shard_label, samples);
         collect_client_software(shard, net, samples);

@@ -37,7 +37,6 @@ use storage::remote::Bucket;
 use tokio::sync::watch;
 
 use crate::access::{discovery, login, reload};
-use crate::api;
 use crate::client_metrics::Collector;
 use crate::control::Control;
 use crate::net::per_ip::PerIpLimits;
@@ -50,6 +49,7 @@ use crate::shard::http::HttpShared;
 use crate::shard::quotas::ClientQuotas;
 use crate::shard::{Replication, Shard};
 use crate::zookeeper::{self, relay};
+use crate::{api, audit};
 
 /// Work that the process runs on the controller shard during startup.
 pub type Hook = Box<dyn FnOnce(Rc<Shard>) -> LocalBoxFuture<'static, ()> + Send>;
@@ -191,6 +191,7 @@ impl ShardTask {
             ));
         }
         if id == CONTROLLER_SHARD {
+            audit::start(&info.config);
             runtime::spawn(report_suppressed_logs(Rc::clone(&shard)));
         }
         let report_phase = |phase| {
@@ -260,6 +261,9 @@ impl ShardTask {
             controller::membership::wait_until_unfenced(&*shard).await;
             controller::membership::warn_of_address_problems(&*shard);
             discovery::wait_for_bootstrap_users(&shard).await;
+            if info.config.audit_topic_enable {
+                runtime::spawn(audit::topic::run(Rc::clone(&shard)));
+            }
         }
         if let Some(hook) = self.provision {
             hook(Rc::clone(&shard)).await;
@@ -270,6 +274,8 @@ impl ShardTask {
         wait_for_phase(&mut self.phases, Phase::ControlledShutdown).await;
         drop(registration);
         if id == CONTROLLER_SHARD {
+            // The topic may be unavailable after the handover, as when the whole cluster stops.
+            audit::topic::flush().await;
             let timeout = Duration::from_millis(info.config.shutdown_timeout_ms);
             let has_clients = || self.connection_count.load(Ordering::Relaxed) > 0;
             controller::membership::controlled_shutdown(&shard, timeout, has_clients).await;
@@ -284,6 +290,9 @@ impl ShardTask {
         shard.notify_coordinators(ShardChange::Draining);
         shard.znodes.connections.close_all();
         net.drain(Duration::from_millis(info.config.shutdown_timeout_ms)).await;
+        if id == CONTROLLER_SHARD {
+            audit::topic::close().await;
+        }
         report_phase(Phase::Draining);
 
         wait_for_phase(&mut self.phases, Phase::Closing).await;

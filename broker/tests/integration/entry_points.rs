@@ -3,10 +3,11 @@
 //!
 //! A new entry point is a row of [`entry_points`], a new action a row of [`actions::ACTIONS`]. Whatever the
 //! entry point, the super user may do everything and nobody else may do anything. Each attempt is judged by
-//! its response and, where it changes the cluster, by its effect. [`credentials`] has the rows for changed
-//! and deleted credentials, and [`indirect`] those for aliases and dead letters.
+//! its response and, where it changes the cluster, by its effect and its audit record. [`credentials`] has
+//! the rows for changed and deleted credentials, and [`indirect`] those for aliases and dead letters.
 
 mod actions;
+mod audit;
 mod clients;
 mod credentials;
 mod deployment;
@@ -77,6 +78,7 @@ fn entry_points() -> Vec<EntryPoint> {
 fn only_the_super_user_performs_privileged_actions_at_any_entry_point() {
     let deployment = Deployment::start();
     let (mut attempts, mut violations) = (0, Vec::new());
+    let mut expected_records = Vec::new();
     for entry in entry_points() {
         for &identity in entry.identities {
             for action in ACTIONS.iter().filter(|action| action.is_served_by(entry.node)) {
@@ -88,12 +90,26 @@ fn only_the_super_user_performs_privileged_actions_at_any_entry_point() {
                 let resource = format!("resource-{attempts:04}");
                 if action.needs_topic {
                     deployment.create_topic(entry.node, &resource);
+                    // Another broker may host the tree, and learn of the topic later.
+                    if let (Client::Zookeeper(session), SuperUser) = (&mut client, identity) {
+                        let path = format!("/brokers/topics/{resource}");
+                        wait_until(|| crate::znodes::get(session, &path, false).is_ok());
+                    }
                 }
                 let outcome = action.attempt(&mut client, &resource);
                 let took_effect =
                     action.took_effect.map(|check| check(deployment.observer(entry.node), &resource));
                 let is_allowed = identity == SuperUser;
                 let expected = if is_allowed { Outcome::Allowed } else { Outcome::Denied };
+                // A client that fails to log in makes no request.
+                let is_admitted =
+                    matches!(identity, User | SuperUser) || ["PLAINTEXT", "ZooKeeper"].contains(&entry.name);
+                let record = (is_admitted && action.is_administrative()).then(|| {
+                    let outcome = if is_allowed { "success" } else { "denied" };
+                    json!([principal(entry.name, identity), "127.0.0.1", outcome])
+                });
+                let context = format!("{:?}, {}, {identity:?}, {}", entry.node, entry.name, action.name);
+                expected_records.push((resource, action.needs_topic, record, context));
                 if outcome != expected || took_effect == Some(!is_allowed) {
                     violations.push(format!(
                         "{:?}, {}, {identity:?}, {}: {outcome:?}, took effect: {took_effect:?}",
@@ -103,7 +119,31 @@ fn only_the_super_user_performs_privileged_actions_at_any_entry_point() {
             }
         }
     }
+    let records = audit::all_records(&deployment);
+    for (resource, has_topic, expected, context) in expected_records {
+        let found: Vec<_> = records
+            .iter()
+            .filter(|record| record["resource"].as_str().is_some_and(|name| name.contains(&resource)))
+            .filter(|record| !(has_topic && record["operation"] == "CreateTopics"))
+            .map(|record| json!([record["principal"], record["client_address"], record["outcome"]]))
+            .collect();
+        if found != expected.as_slice() {
+            violations.push(format!("{context}: expected the audit record {expected:?}, found {found:?}"));
+        }
+    }
     assert!(violations.is_empty(), "{} of {attempts} attempts:\n{}", violations.len(), violations.join("\n"));
+}
+
+/// The name of an admitted client in audit records.
+fn principal(entry_point: &str, identity: Identity) -> String {
+    let user = if identity == SuperUser { "admin" } else { "alice" };
+    match entry_point {
+        _ if identity == Anonymous => "User:ANONYMOUS".to_owned(),
+        "admin HTTP" => "operator".to_owned(),
+        "ZooKeeper" => "User:digest:super".to_owned(),
+        "SSL" | "SSL, resumed" => format!("User:CN={user}"),
+        _ => format!("User:{user}"),
+    }
 }
 
 fn grant(deployment: &Deployment, principal: &str, topic: &str) {

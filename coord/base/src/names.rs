@@ -16,6 +16,8 @@ pub const ZNODES_TOPIC: &str = "__znodes";
 pub const REMOTE_LOGS_TOPIC: &str = "__remote_logs";
 /// The log of the schema registry. The name avoids the topic names that other registries commonly use.
 pub const SCHEMAS_TOPIC: &str = "__broker_schemas";
+/// The audit log. A release may have created an ordinary topic of this name, so [`is_internal`] omits it.
+pub const AUDIT_TOPIC: &str = "__audit_log";
 /// The default topic of other schema registries.
 pub const FOREIGN_SCHEMAS_TOPIC: &str = "_schemas";
 /// Kafka's metadata log. No topic can be created with this name.
@@ -36,7 +38,7 @@ pub fn is_internal(name: &str) -> bool {
 
 /// Whether only the broker may create the topic, because it requires specific configs.
 pub fn is_reserved(name: &str) -> bool {
-    matches!(name, ZNODES_TOPIC | REMOTE_LOGS_TOPIC | SCHEMAS_TOPIC)
+    matches!(name, ZNODES_TOPIC | REMOTE_LOGS_TOPIC | SCHEMAS_TOPIC | AUDIT_TOPIC)
 }
 
 /// Checks the syntax of a name: not empty, not `.` or `..`, and at most 249 characters of `[a-zA-Z0-9._-]`.

@@ -100,7 +100,13 @@ impl TopicImage {
 
     /// Whether this is an internal topic, such as `__consumer_offsets`.
     pub fn is_internal(&self) -> bool {
-        names::is_internal(&self.name)
+        names::is_internal(&self.name) || self.is_audit_log()
+    }
+
+    /// Whether this is the broker's `__audit_log`, and not an ordinary topic of that name.
+    pub fn is_audit_log(&self) -> bool {
+        *self.name == *names::AUDIT_TOPIC
+            && self.configs.contains_key(coord_base::config::topic::AUDIT_LOG_MARKER)
     }
 
     /// Whether `remote.storage.enable` is true.

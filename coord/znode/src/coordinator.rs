@@ -14,6 +14,7 @@ use storage::clock::MonotonicMs;
 use storage::planted::PlantedBug;
 
 use super::access::{AclCache, Identities};
+use super::audit::{Requester, ZnodeChange};
 use super::kafka::{AdminRequest, View, staged_config_bytes};
 use super::limits::Reserve;
 use super::node::{AclList, Lifetime, NodeState};
@@ -142,7 +143,9 @@ pub struct ZnodeCoordinator {
     /// The cluster's metadata as virtual znodes.
     pub(super) view: View,
     /// Admin requests for the caller to execute.
-    pub(super) admin_requests: Vec<(ConnectionId, AdminRequest)>,
+    pub(super) admin_requests: Vec<(ConnectionId, Requester, AdminRequest)>,
+    /// Changes for the caller to audit.
+    pub(super) changes: Vec<ZnodeChange>,
     /// The offset that the next record gets.
     next_offset: i64,
     /// Whether commits need acknowledgements from other replicas.
@@ -204,6 +207,7 @@ impl ZnodeCoordinator {
             timers: Timers::default(),
             expirable: BTreeSet::new(),
             admin_requests: Vec::new(),
+            changes: Vec::new(),
             next_offset: 0,
             is_replicated: false,
             replay_zxid: 0,
@@ -291,7 +295,7 @@ impl ZnodeCoordinator {
     }
 
     /// Takes the queued admin requests. Their results go to [`ZnodeCoordinator::on_admin_response`].
-    pub fn take_admin_requests(&mut self) -> Vec<(ConnectionId, AdminRequest)> {
+    pub fn take_admin_requests(&mut self) -> Vec<(ConnectionId, Requester, AdminRequest)> {
         std::mem::take(&mut self.admin_requests)
     }
 

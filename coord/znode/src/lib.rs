@@ -25,6 +25,7 @@
 //! before it is committed, and a client receives a watch event before it can read the change that caused it.
 
 pub mod access;
+mod audit;
 mod check;
 pub mod coordinator;
 pub mod draft;
@@ -49,6 +50,7 @@ pub mod words;
 pub mod write;
 
 pub use access::Identity;
+pub use audit::{Requester, ZnodeChange};
 pub use coordinator::{Output, ZnodeCoordinator};
 pub use kafka::AdminRequest;
 pub use outbox::Delivery;

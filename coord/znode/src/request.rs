@@ -4,12 +4,13 @@ use std::borrow::Cow;
 
 use coord_base::coordinator::Now;
 use protocol::zookeeper::{
-    ErrorCode, EventKind, NodeCopy, Op, OpResult, Reader, Reply, Request, RequestHeader, Stat, WatchMode,
-    WatcherKind,
+    Acl, ErrorCode, EventKind, NodeCopy, Op, OpResult, Reader, Reply, Request, RequestHeader, Stat,
+    WatchMode, WatcherKind,
 };
 use storage::planted::PlantedBug;
 
 use super::access::{Identities, Identity};
+use super::audit::{ZnodeChange, describe_acl};
 use super::coordinator::{Output, Timer, ZnodeCoordinator, response_frame};
 use super::draft::Draft;
 use super::kafka::{self, staged_config_bytes};
@@ -105,9 +106,7 @@ impl ZnodeCoordinator {
             Request::Op(op) => self.handle_op(connection, session, header, op),
             Request::Multi(ops) => self.handle_multi(connection, session, xid, ops),
             Request::SetAcl { path, acl, version } => {
-                self.write(connection, session, xid, |draft, context| {
-                    write::set_acl(draft, context, path, acl, *version).map(Reply::Stat)
-                })
+                self.set_acl(connection, session, xid, path, acl, *version)
             }
             Request::RestoreNode(copy) => self.restore(connection, session, xid, copy),
             Request::Sync { path } => {
@@ -196,6 +195,45 @@ impl ZnodeCoordinator {
         })
     }
 
+    fn set_acl(
+        &mut self,
+        connection: ConnectionId,
+        session: i64,
+        xid: i32,
+        path: &str,
+        acl: &[Acl<'_>],
+        version: i32,
+    ) -> Output {
+        let requester = self.requester(connection);
+        let node = Some(path).filter(|path| path::is_valid(path)).and_then(|path| self.tree.get(path));
+        let old = node.map(|node| describe_acl(node.acl())).unwrap_or_default();
+        let mut result = Ok(());
+        let output = self.write(connection, session, xid, |draft, context| {
+            let stat = write::set_acl(draft, context, path, acl, version);
+            stat.inspect_err(|code| result = Err(*code)).map(Reply::Stat)
+        });
+        if result.is_ok() && output.records.is_empty() {
+            result = Err(ErrorCode::QUOTA_EXCEEDED);
+        }
+        let acls = Some([old, describe_acl(acl)]);
+        self.changes.push(ZnodeChange { requester, path: path.to_owned(), acls, result });
+        output
+    }
+
+    fn reject_virtual(&mut self, connection: ConnectionId, xid: i32, path: &str, code: ErrorCode) {
+        // Kafka's tools cause these two errors in normal operation.
+        if ![ErrorCode::NO_NODE, ErrorCode::NODE_EXISTS].contains(&code) {
+            let requester = self.requester(connection);
+            self.changes.push(ZnodeChange {
+                requester,
+                path: path.to_owned(),
+                acls: None,
+                result: Err(code),
+            });
+        }
+        self.respond(connection, xid, self.view.zxid(), Err(code));
+    }
+
     fn restore(&mut self, connection: ConnectionId, session: i64, xid: i32, copy: &NodeCopy<'_>) -> Output {
         let is_reserved = self.view.is_virtual(copy.path);
         let output = self.write(connection, session, xid, |draft, context| match is_reserved {
@@ -219,7 +257,7 @@ impl ZnodeCoordinator {
         op: &Op<'_>,
     ) -> Output {
         if !self.view.admits(&self.clients[&connection].identities) {
-            self.respond(connection, header.xid, self.view.zxid(), Err(ErrorCode::NO_AUTH));
+            self.reject_virtual(connection, header.xid, op.path(), ErrorCode::NO_AUTH);
             return Output::default();
         }
         let staged = &mut self.sessions.get_mut(&session).expect("looked up by the caller").staged_configs;
@@ -239,9 +277,9 @@ impl ZnodeCoordinator {
             Ok(kafka::WriteOutcome::Forward(request)) => {
                 let client = self.clients.get_mut(&connection).expect("looked up by the caller");
                 client.admin_request = Some((header.xid, header.kind, op.path().to_owned()));
-                self.admin_requests.push((connection, request));
+                self.admin_requests.push((connection, self.requester(connection), request));
             }
-            Err(code) => self.respond(connection, header.xid, self.view.zxid(), Err(code)),
+            Err(code) => self.reject_virtual(connection, header.xid, op.path(), code),
         }
         Output::default()
     }

@@ -67,7 +67,12 @@ async fn authorize_and_route(
     path: &[&str],
 ) -> Result<Reply, Response> {
     confirm_access(operator, request).await?;
-    permissions::check(operator.caller, request, path)?;
+    permissions::check(operator.caller, request, path).inspect_err(|rejection| {
+        let is_administrative = request.method != Method::GET && !matches!(path, ["topics", _, "records"]);
+        if rejection.status == 403 && is_administrative {
+            operator.caller.record_denial(request);
+        }
+    })?;
     match path {
         ["registry", rest @ ..] => {
             registry::boxed_route(operator.admin, operator.caller, request, rest).await

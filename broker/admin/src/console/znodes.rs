@@ -3,8 +3,9 @@
 use std::net::SocketAddr;
 
 use broker_engine::controller::CONTROLLER_SHARD;
+use broker_server::audit::{Change, Pending};
 use broker_server::zookeeper::internal_session::{self, Requests};
-use broker_server::zookeeper::requires_login;
+use broker_server::zookeeper::{audit, requires_login};
 use protocol::zookeeper::{Acl, ErrorCode, Op, OpCode, Reader, Reply, ReplyHeader, Request as ZnodeRequest};
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -68,6 +69,23 @@ async fn execute(
         }
     };
     Ok(Some(replies.into_iter().map(parse_reply).collect()))
+}
+
+/// Begins the audit record of a change. It has only the size of the data, which may be secret.
+async fn begin_change(
+    operator: Operator<'_>,
+    operation: &'static str,
+    path: &str,
+    new_bytes: Option<usize>,
+) -> Result<Pending, Response> {
+    let replies = execute(operator, &[ZnodeRequest::Exists { path, watch: false }], false).await?;
+    let reply = replies.into_iter().flatten().next().and_then(Result::ok).unwrap_or_default();
+    let old = match Reply::read(OpCode::EXISTS, &mut Reader::new(&reply)) {
+        Ok(Reply::Stat(stat)) => json!({ "bytes": stat.data_length, "version": stat.version }),
+        _ => Value::Null,
+    };
+    let new = new_bytes.map(|bytes| json!({ "bytes": bytes }));
+    Ok(operator.caller.begin_change(operation, Change::new("znode", path, &old, &new.into())))
 }
 
 fn error_response(path: &str, code: ErrorCode) -> Response {
@@ -147,6 +165,7 @@ struct SetZnode {
 pub(crate) async fn set(operator: Operator<'_>, request: &mut Request) -> Result<Response, Response> {
     let SetZnode { path, data } = request.json().await?;
     request.set_audit_object(&path);
+    let mut pending = begin_change(operator, "SetZnode", &path, Some(data.len())).await?;
     let (path, data) = (path.as_str(), Some(data.as_bytes()));
     let change = Op::SetData { path, data, version: -1 };
     let create =
@@ -154,13 +173,20 @@ pub(crate) async fn set(operator: Operator<'_>, request: &mut Request) -> Result
     for op in [change, create] {
         let replies = execute(operator, &[ZnodeRequest::Op(op)], true).await?.unwrap_or_default();
         match replies.first() {
-            Some(Ok(_)) => return Ok(Response::json(&json!({ "path": path }))),
+            Some(Ok(_)) => {
+                pending.finish(&audit::outcome(Ok(())));
+                return Ok(Response::json(&json!({ "path": path })));
+            }
             // Falls through to the create, for which NO_NODE means that the parent is missing.
             Some(Err(ErrorCode::NO_NODE)) => {}
-            Some(Err(code)) => return Err(error_response(path, *code)),
+            Some(Err(code)) => {
+                pending.finish(&audit::outcome(Err(*code)));
+                return Err(error_response(path, *code));
+            }
             None => return Err(Response::error(503, "no broker is available to serve znodes")),
         }
     }
+    pending.finish(&audit::outcome(Err(ErrorCode::NO_NODE)));
     Err(Response::error(404, format!("the parent of znode {path} does not exist")))
 }
 
@@ -168,10 +194,10 @@ pub(crate) async fn set(operator: Operator<'_>, request: &mut Request) -> Result
 pub(crate) async fn delete(operator: Operator<'_>, request: &Request) -> Result<Response, Response> {
     let path = request.query.required("path")?;
     let removal = ZnodeRequest::Op(Op::Delete { path, version: -1 });
-    let replies = execute(operator, &[removal], false).await?.unwrap_or_default();
-    match replies.first() {
-        Some(Ok(_)) => Ok(Response::json(&json!({ "path": path }))),
-        Some(Err(code)) => Err(error_response(path, *code)),
-        None => Err(error_response(path, ErrorCode::NO_NODE)),
-    }
+    let mut pending = begin_change(operator, "DeleteZnode", path, None).await?;
+    let replies = execute(operator, &[removal], false).await?;
+    let result = replies.into_iter().flatten().next().unwrap_or(Err(ErrorCode::NO_NODE)).map(drop);
+    pending.finish(&audit::outcome(result));
+    result.map_err(|code| error_response(path, code))?;
+    Ok(Response::json(&json!({ "path": path })))
 }

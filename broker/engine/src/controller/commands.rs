@@ -197,8 +197,7 @@ fn to_creatable_topic(topic: &NewTopic) -> CreatableTopic<'_> {
     }
 }
 
-/// Auto-creates topics, and returns the error codes of those that failed. A topic that was created
-/// concurrently counts as a success.
+/// Auto-creates topics, and returns the error codes of those that this call did not create.
 pub async fn auto_create<H: ControllerHost + DataHost>(
     shard: &Rc<H>,
     topics: Vec<NewTopic>,
@@ -212,9 +211,10 @@ pub async fn auto_create<H: ControllerHost + DataHost>(
     for (name, outcome) in created {
         match outcome {
             Ok(partitions) => broker_log::info!(topic = name, partitions, "auto-created topic"),
-            Err((ErrorCode::TOPIC_ALREADY_EXISTS, _)) => {}
             Err((code, error)) => {
-                broker_log::warn!(topic = name, error, "cannot auto-create topic");
+                if code != ErrorCode::TOPIC_ALREADY_EXISTS {
+                    broker_log::warn!(topic = name, error, "cannot auto-create topic");
+                }
                 failures.insert(name, code);
             }
         }

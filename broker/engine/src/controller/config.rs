@@ -160,6 +160,7 @@ fn internal_topics(config: &Config) -> Vec<InternalTopic> {
         topic(ZNODES_TOPIC, config.zookeeper_replication_factor, Some(2)),
         topic(coord::names::REMOTE_LOGS_TOPIC, 3, Some(2)),
         topic(coord::names::SCHEMAS_TOPIC, 3, Some(2)),
+        topic(coord::names::AUDIT_TOPIC, 3, Some(2)),
     ]
 }
 

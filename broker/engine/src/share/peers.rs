@@ -106,11 +106,7 @@ async fn submit_local<H: ShareHost>(
 }
 
 /// Appends a batch with `acks=all`.
-pub(super) async fn append<H: ShareHost>(
-    host: &Rc<H>,
-    id: TopicIdPartition,
-    batch: Bytes,
-) -> Result<(), ErrorCode> {
+pub async fn append<H: ShareHost>(host: &Rc<H>, id: TopicIdPartition, batch: Bytes) -> Result<(), ErrorCode> {
     let (node, shard) = (leader_of(&**host, id).ok_or(ErrorCode::LEADER_NOT_AVAILABLE)?, Rc::clone(host));
     if node == host.broker_id() {
         return append_local(host, id, batch).await;

@@ -3,7 +3,7 @@
 use std::rc::Rc;
 
 use coord::znode::words::{ServerInfo, TargetServer};
-use coord::znode::{AdminRequest, ConnectionId, Delivery, ZnodeCoordinator};
+use coord::znode::{AdminRequest, ConnectionId, Delivery, Requester, ZnodeChange, ZnodeCoordinator};
 
 use super::Znodes;
 use crate::coordinators::host::CoordinatorHost;
@@ -20,5 +20,13 @@ pub trait ZnodeHost: CoordinatorHost<ZnodeCoordinator> {
 
     /// Executes a cluster command that a client issued through znodes, and reports the result to
     /// [`super::leader::on_cluster_response`].
-    fn submit_cluster_command(self: &Rc<Self>, connection: ConnectionId, command: AdminRequest);
+    fn submit_cluster_command(
+        self: &Rc<Self>,
+        connection: ConnectionId,
+        requester: Requester,
+        command: AdminRequest,
+    );
+
+    /// Writes a change to the audit log.
+    fn audit_znode_change(&self, change: &ZnodeChange);
 }

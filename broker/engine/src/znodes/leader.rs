@@ -182,14 +182,17 @@ fn flush_deliveries<H: ZnodeHost>(
     coordinator: &mut ZnodeCoordinator,
 ) {
     let leader = &host.znodes().leader;
+    for change in coordinator.take_changes() {
+        host.audit_znode_change(&change);
+    }
     for (connection, delivery) in coordinator.take_deliveries() {
         if delivery.should_close {
             leader.connected.borrow_mut().remove(&connection);
         }
         host.deliver_to_client(connection, delivery);
     }
-    for (connection, command) in coordinator.take_admin_requests() {
-        host.submit_cluster_command(connection, command);
+    for (connection, requester, command) in coordinator.take_admin_requests() {
+        host.submit_cluster_command(connection, requester, command);
     }
     if coordinator.awaits_commit() && !leader.is_awaiting_commit.replace(true) {
         host.spawn(await_commits(Rc::clone(host), partition.index).boxed_local());

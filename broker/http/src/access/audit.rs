@@ -1,10 +1,13 @@
 //! The audit log of HTTP requests. Changes are always written; rejections are rate-limited like other log
-//! lines.
+//! lines. A `change request` line describes the request. Its [audit records](broker_server::audit) come from
+//! the Kafka requests that it makes, or from [`Caller::begin_change`] if it makes none.
 
 use std::net::SocketAddr;
 use std::rc::Rc;
 
+use broker_server::audit::{Actor, Change, Outcome, Pending};
 use hyper::Method;
+use serde_json::{Value, json};
 
 use super::caller::Caller;
 use crate::http::{AuditNotes, Request, Response};
@@ -60,6 +63,18 @@ impl Caller {
             notes: Rc::clone(&request.audit),
             status: CLIENT_DISCONNECTED,
         }
+    }
+
+    /// Begins the audit record of a change that does not pass through a Kafka handler.
+    pub fn begin_change(&self, operation: &'static str, change: Change) -> Pending {
+        Pending::new(Actor::new(&self.session, self.port.client_id()), operation, vec![change])
+    }
+
+    /// Records a change request that the HTTP layer has denied itself.
+    pub fn record_denial(&self, request: &Request) {
+        let new = json!({ "method": request.method.as_str() });
+        let change = Change::new("http-path", &format!("/{}", request.path.join("/")), &Value::Null, &new);
+        self.begin_change("HttpRequest", change).finish(&Outcome::Denied("403".to_owned()));
     }
 
     /// Logs a version that is about to be added to a subject.

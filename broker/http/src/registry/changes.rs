@@ -1,7 +1,8 @@
 //! Handlers that change the registry without parsing a schema.
 
+use broker_server::audit::{Change, Outcome};
 use coord::security::Operation;
-use schemas::registry::{Code, Error, Mode, Record, Selector, State, subject};
+use schemas::registry::{Code, DeletedFilter, Error, Mode, Record, Selector, State, subject};
 use serde_json::{Value, json};
 
 use super::call::{Call, HandlerResult};
@@ -14,15 +15,67 @@ fn setting_not_found(scope: &str) -> Error {
     Code::SubjectNotFound.with_message(format!("Subject '{scope}' has no such setting"))
 }
 
+/// A subject's or a context's state in the audit log. It omits the schemas, which may be large, and rules and
+/// metadata, which may have secret parameters.
+fn summary(state: &State, scope: &str) -> Value {
+    let versions = |filter| -> Value {
+        state.versions_of(scope, filter).map(|version| (version.number.to_string(), version.id)).collect()
+    };
+    let config = state.own_config(scope).map(|config| -> Value {
+        let shown =
+            |value: &Value| if value.is_object() { protocol::redact::HIDDEN.into() } else { value.clone() };
+        config.iter().map(|(name, value)| (name.clone(), shown(value))).collect()
+    });
+    json!({
+        "ids_by_version": versions(DeletedFilter::Hidden),
+        "soft_deleted": versions(DeletedFilter::Only),
+        "config": config,
+        "mode": state.own_mode(scope).map(Mode::name),
+    })
+}
+
 impl Call<'_> {
-    async fn write(&self, decide: &dyn Fn(&State) -> ChangeResult) -> HandlerResult {
+    /// Commits a decision about `scope`, and audits it unless it has no records.
+    pub(super) async fn write_audited(
+        &self,
+        operation: &'static str,
+        scope: &str,
+        decide: &mut dyn FnMut(&State) -> Result<Vec<Record>, Error>,
+    ) -> Result<(), Error> {
+        let store = &self.admin.schemas;
+        let old = store.read(|state| summary(state, scope));
+        let mut pending =
+            self.caller.begin_change(operation, Change::new("subject", scope, &old, &Value::Null));
+        let mut has_records = false;
+        let mut decide = |state: &State| decide(state).inspect(|records| has_records |= !records.is_empty());
+        let result = store.write(self.caller, &mut decide).await;
+        match &result {
+            Ok(()) if !has_records => pending.changes.clear(),
+            Ok(()) => {
+                pending.changes[0].set_new(&store.read(|state| summary(state, scope)));
+                pending.finish(&Outcome::Success);
+            }
+            Err(error) if has_records && error.code.status() >= 500 => {
+                pending.finish(&Outcome::Unknown(Some((error.code as u32).to_string())));
+            }
+            Err(error) => pending.finish(&Outcome::Failed((error.code as u32).to_string())),
+        }
+        result
+    }
+
+    async fn write(
+        &self,
+        operation: &'static str,
+        scope: &str,
+        decide: &dyn Fn(&State) -> ChangeResult,
+    ) -> HandlerResult {
         let mut response = Value::Null;
         let mut decide = |state: &State| {
             let records;
             (response, records) = decide(state)?;
             Ok(records)
         };
-        self.admin.schemas.write(self.caller, &mut decide).await?;
+        self.write_audited(operation, scope, &mut decide).await?;
         Ok(response)
     }
 
@@ -42,7 +95,7 @@ impl Call<'_> {
             self.admin.schemas.read(|state| state.delete_version(subject, selector, is_permanent))
         });
         let number = version.transpose()?.map(|(number, _)| number);
-        self.write(&|state| match number {
+        self.write("DeleteSchema", subject, &|state| match number {
             Some(number) => {
                 Ok((number.into(), state.delete_version(subject, Selector::Number(number), is_permanent)?.1))
             }
@@ -55,7 +108,8 @@ impl Call<'_> {
 
     pub(super) async fn delete_context(&self, prefix: &str) -> HandlerResult {
         self.caller.require_on_cluster(Operation::AlterConfigs)?;
-        self.write(&|state| Ok((Value::Null, state.delete_context(prefix)?))).await
+        self.write("DeleteSchemaContext", prefix, &|state| Ok((Value::Null, state.delete_context(prefix)?)))
+            .await
     }
 
     pub(super) fn require_settings(&self, scope: &str) -> Result<(), Response> {
@@ -79,7 +133,7 @@ impl Call<'_> {
         if let Some(alias) = body.and_then(|body| body["alias"].as_str()).filter(|alias| !alias.is_empty()) {
             self.require_alias(scope, alias)?;
         }
-        self.write(&|state| match (body, state.own_config(scope)) {
+        self.write("AlterSchemaConfig", scope, &|state| match (body, state.own_config(scope)) {
             (Some(Value::Object(changes)), _) => {
                 Ok((changes.clone().into(), vec![state.update_config(scope, changes)?]))
             }
@@ -99,7 +153,7 @@ impl Call<'_> {
         if mode == Some(Mode::Import) {
             self.caller.require_on_cluster(Operation::AlterConfigs)?;
         }
-        self.write(&|state| {
+        self.write("AlterSchemaMode", scope, &|state| {
             let (reported, record) = match (mode, state.own_mode(scope)) {
                 (Some(mode), _) => (mode, state.set_mode(scope, mode, self.query.flag("force"))?),
                 (None, None) if !scope.is_empty() => return Err(setting_not_found(scope)),
@@ -121,6 +175,6 @@ impl Call<'_> {
         let records: Vec<Record> = lines
             .map(|line| Record::from_json(&line["key"], &line["value"])?.ok_or_else(invalid))
             .collect::<Result<_, _>>()?;
-        self.write(&|state| Ok((json!({}), state.import(&records)?))).await
+        self.write("ImportSchemas", "", &|state| Ok((json!({}), state.import(&records)?))).await
     }
 }

@@ -390,7 +390,7 @@ impl Call<'_> {
             registered = Some(version);
             Ok(records)
         };
-        self.admin.schemas.write(self.caller, &mut decide).await?;
+        self.write_audited("RegisterSchema", subject, &mut decide).await?;
         Ok(registered)
     }
 

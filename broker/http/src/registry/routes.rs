@@ -47,6 +47,19 @@ pub(crate) async fn route(
     request: &mut Request,
     path: &[&str],
 ) -> Result<Reply, Response> {
+    let outcome = handle(admin, caller, request, path).await;
+    if outcome.as_ref().is_err_and(|response| response.status == 403) && is_change(&request.method, path) {
+        caller.record_denial(request);
+    }
+    outcome
+}
+
+async fn handle(
+    admin: &Admin,
+    caller: &Caller,
+    request: &mut Request,
+    path: &[&str],
+) -> Result<Reply, Response> {
     let (context, path) = split_context(path);
     // Serializers register their schema at every start.
     if request.method == Method::POST && matches!(path, ["subjects", _, "versions"]) {

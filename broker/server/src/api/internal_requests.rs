@@ -24,10 +24,20 @@ pub async fn send<'q, Q: Request<'q>>(
     version: i16,
     read: impl for<'r> FnOnce(Q::Response<'r>) -> Outcomes,
 ) -> Result<Outcomes, InternalRequestError> {
+    send_as(shard, Session::for_node(), request, version, read).await
+}
+
+/// Like [`send`], on behalf of a client.
+pub(crate) async fn send_as<'q, Q: Request<'q>>(
+    shard: &Rc<Shard>,
+    session: Session,
+    request: &Q,
+    version: i16,
+    read: impl for<'r> FnOnce(Q::Response<'r>) -> Outcomes,
+) -> Result<Outcomes, InternalRequestError> {
     let frame = client_request_frame(0, Some("broker"), request, version)?;
-    let response_segments = connectionless::handle(shard, Session::for_node(), frame)
-        .await
-        .map_err(InternalRequestError::Rejected)?;
+    let response_segments =
+        connectionless::handle(shard, session, frame).await.map_err(InternalRequestError::Rejected)?;
     let encoded = response_segments.concat();
     let response = decode_response_frame::<Q::Response<'_>>(&encoded, version)?;
     Ok(read(response))

@@ -3,10 +3,12 @@
 //!
 //! - `table`: the supported requests with their versions, handlers and required ACLs; clients see this list;
 //! - `dispatch`: routes a request to its handler; `forward`: requests that the active controller handles;
+//! - `changes`: describes administrative requests for the audit log;
 //! - `connectionless`, `console_links`, `internal_requests`: requests without a client connection;
 //! - `topics`, `coordinators`, `groups`, `share`, `transactions`, `config`, `security`, `cluster`, `repair`,
 //!   `remote`, `schemas`, `telemetry`: the handlers.
 
+mod changes;
 mod cluster;
 mod config;
 pub(crate) mod connectionless;

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use coord::types::BrokerId;
-use coord::znode::AdminRequest;
+use coord::znode::{AdminRequest, Requester};
 use protocol::ErrorCode as KafkaError;
 use protocol::messages::alter_client_quotas::{AlterClientQuotasRequest, EntityData, EntryData, OpData};
 use protocol::messages::alter_configs::{AlterConfigsRequest, AlterConfigsResource, AlterableConfig};
@@ -22,7 +22,8 @@ use protocol::messages::delete_topics::{DeleteTopicState, DeleteTopicsRequest};
 use protocol::messages::elect_leaders::{ElectLeadersRequest, TopicPartitions};
 use protocol::zookeeper::ErrorCode;
 
-use crate::api::internal_requests::{Outcomes, send};
+use crate::api::internal_requests::{Outcomes, send_as};
+use crate::security::Session;
 use crate::shard::{InternalRequestError, Shard};
 
 const LOGGER: &str = "broker::znodes::commands";
@@ -30,8 +31,12 @@ const LOGGER: &str = "broker::znodes::commands";
 const TIMEOUT_MS: i32 = 10_000;
 
 /// Executes a command. ZooKeeper errors carry no message, so the reason for a rejection is logged.
-pub(crate) async fn execute(shard: &Rc<Shard>, command: &AdminRequest) -> Result<(), ErrorCode> {
-    let (code, reason) = match send_request(shard, command).await {
+pub(crate) async fn execute(
+    shard: &Rc<Shard>,
+    requester: &Requester,
+    command: &AdminRequest,
+) -> Result<(), ErrorCode> {
+    let (code, reason) = match send_request(shard, super::audit::session(requester), command).await {
         Ok(results) => match results.into_iter().find(|(code, _)| *code != 0) {
             None => return Ok(()),
             Some((code, reason)) => (KafkaError(code), reason.unwrap_or_default()),
@@ -55,7 +60,11 @@ fn to_outcome(code: i16, message: &Option<Cow<'_, str>>) -> (i16, Option<String>
     (code, message.as_ref().map(ToString::to_string))
 }
 
-async fn send_request(shard: &Rc<Shard>, command: &AdminRequest) -> Result<Outcomes, InternalRequestError> {
+async fn send_request(
+    shard: &Rc<Shard>,
+    session: Session,
+    command: &AdminRequest,
+) -> Result<Outcomes, InternalRequestError> {
     let ids = |replicas: &[BrokerId]| replicas.iter().map(|id| id.0).collect::<Vec<i32>>();
     match command {
         AdminRequest::CreateTopic { topic, assignment, configs } => {
@@ -80,7 +89,7 @@ async fn send_request(shard: &Rc<Shard>, command: &AdminRequest) -> Result<Outco
             };
             let request =
                 CreateTopicsRequest { topics: vec![topic], timeout_ms: TIMEOUT_MS, ..Default::default() };
-            send(shard, &request, 7, |response| {
+            send_as(shard, session, &request, 7, |response| {
                 response
                     .topics
                     .iter()
@@ -102,7 +111,7 @@ async fn send_request(shard: &Rc<Shard>, command: &AdminRequest) -> Result<Outco
             };
             let request =
                 CreatePartitionsRequest { topics: vec![topic], timeout_ms: TIMEOUT_MS, ..Default::default() };
-            send(shard, &request, 3, |response| {
+            send_as(shard, session, &request, 3, |response| {
                 response
                     .results
                     .iter()
@@ -115,7 +124,7 @@ async fn send_request(shard: &Rc<Shard>, command: &AdminRequest) -> Result<Outco
             let topic = DeleteTopicState { name: Some(topic.into()), ..Default::default() };
             let request =
                 DeleteTopicsRequest { topics: vec![topic], timeout_ms: TIMEOUT_MS, ..Default::default() };
-            send(shard, &request, 6, |response| {
+            send_as(shard, session, &request, 6, |response| {
                 response
                     .responses
                     .iter()
@@ -137,7 +146,7 @@ async fn send_request(shard: &Rc<Shard>, command: &AdminRequest) -> Result<Outco
                 ..Default::default()
             };
             let request = AlterConfigsRequest { resources: vec![resource], ..Default::default() };
-            send(shard, &request, 2, |response| {
+            send_as(shard, session, &request, 2, |response| {
                 response
                     .responses
                     .iter()
@@ -160,7 +169,7 @@ async fn send_request(shard: &Rc<Shard>, command: &AdminRequest) -> Result<Outco
             });
             let entry = EntryData { entity: entity.collect(), ops: ops.collect(), ..Default::default() };
             let request = AlterClientQuotasRequest { entries: vec![entry], ..Default::default() };
-            send(shard, &request, 1, |response| {
+            send_as(shard, session, &request, 1, |response| {
                 response
                     .entries
                     .iter()
@@ -189,7 +198,7 @@ async fn send_request(shard: &Rc<Shard>, command: &AdminRequest) -> Result<Outco
                 topics: topics.collect(),
                 ..Default::default()
             };
-            send(shard, &request, 0, |response| {
+            send_as(shard, session, &request, 0, |response| {
                 let partitions = response.responses.iter().flat_map(|topic| &topic.partitions);
                 let partitions =
                     partitions.map(|result| to_outcome(result.error_code, &result.error_message));
@@ -214,7 +223,7 @@ async fn send_request(shard: &Rc<Shard>, command: &AdminRequest) -> Result<Outco
                 timeout_ms: TIMEOUT_MS,
                 ..Default::default()
             };
-            send(shard, &request, 2, |response| {
+            send_as(shard, session, &request, 2, |response| {
                 let partitions =
                     response.replica_election_results.iter().flat_map(|topic| &topic.partition_result);
                 // The preferred replica already leads, which counts as success.

@@ -5,9 +5,10 @@
 //!   certificates;
 //! - `chroots`, `mounts`: other local clusters on the same port;
 //! - `location`: finds the node and the shard that host the tree; `relay`: forwards sessions to another node;
-//! - `commands`: changes that Kafka's tools request through znodes;
+//! - `commands`: changes that Kafka's tools request through znodes; `audit`: their audit records;
 //! - `internal_session`: the console's sessions.
 
+pub mod audit;
 pub mod chroots;
 mod client_socket;
 pub(crate) mod commands;

@@ -12,7 +12,9 @@ use broker_runtime::clock::{monotonic_ms, wall_clock_ms};
 use broker_runtime::placement::ShardId;
 use coord::coordinator::Now;
 use coord::znode::words::{ServerInfo, TargetServer};
-use coord::znode::{AdminRequest, ConnectionId, Delivery, Output, ZnodeCoordinator, ZnodeRecord};
+use coord::znode::{
+    AdminRequest, ConnectionId, Delivery, Output, Requester, ZnodeChange, ZnodeCoordinator, ZnodeRecord,
+};
 
 use crate::shard::Shard;
 
@@ -40,8 +42,17 @@ impl ZnodeHost for Shard {
         self.mesh.send(shard, move |target| target.znodes.connections.deliver(connection, delivery));
     }
 
-    fn submit_cluster_command(self: &Rc<Self>, connection: ConnectionId, command: AdminRequest) {
-        self.control.run_znode_command(Rc::clone(self), connection, command);
+    fn submit_cluster_command(
+        self: &Rc<Self>,
+        connection: ConnectionId,
+        requester: Requester,
+        command: AdminRequest,
+    ) {
+        self.control.run_znode_command(Rc::clone(self), connection, requester, command);
+    }
+
+    fn audit_znode_change(&self, change: &ZnodeChange) {
+        self.control.audit_znode_change(change);
     }
 
     fn server_info(&self, target: TargetServer) -> ServerInfo {

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use coord::replica::AlterPartition;
 use coord::types::BrokerId;
 use coord::znode::words::{ServerInfo, TargetServer};
-use coord::znode::{AdminRequest, ConnectionId};
+use coord::znode::{AdminRequest, ConnectionId, Requester, ZnodeChange};
 use futures::future::LocalBoxFuture;
 use protocol::messages::create_topics::CreatableTopic;
 use protocol::wire::Few;
@@ -59,7 +59,16 @@ pub trait ControlPlane {
     ) -> LocalBoxFuture<'static, Option<Few<Bytes>>>;
 
     /// Starts a change of the cluster that a client has requested through znodes.
-    fn run_znode_command(&self, shard: Rc<Shard>, connection: ConnectionId, command: AdminRequest);
+    fn run_znode_command(
+        &self,
+        shard: Rc<Shard>,
+        connection: ConnectionId,
+        requester: Requester,
+        command: AdminRequest,
+    );
+
+    /// Writes a change of the znode tree to the audit log.
+    fn audit_znode_change(&self, change: &ZnodeChange);
 
     /// The data for the responses to ZooKeeper's four-letter commands.
     fn znode_server_info(&self, shard: &Shard, target: TargetServer) -> ServerInfo;

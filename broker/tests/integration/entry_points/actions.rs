@@ -50,6 +50,11 @@ impl Action {
         !self.needs_broker || node != Node::ControllerOnly
     }
 
+    /// Whether it has an audit record. Only the actions on records need a broker, and they have none.
+    pub(crate) fn is_administrative(&self) -> bool {
+        !self.needs_broker
+    }
+
     pub(crate) fn is_supported_by(&self, client: &Client<'_>) -> bool {
         self.zookeeper.is_some() || !matches!(client, Client::Zookeeper(_))
     }

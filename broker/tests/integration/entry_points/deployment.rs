@@ -11,6 +11,7 @@ use protocol::messages::create_topics::{CreatableReplicaAssignment, CreatableTop
 use protocol::sasl::scram::{ITERATIONS_MIN, Mechanism};
 use rcgen::{CertificateParams, DnType, KeyPair};
 
+use super::audit::ENABLE_TOPIC;
 use super::clients::{self, Identity};
 use crate::harness::RunningBroker;
 use crate::harness::cluster::RunningCluster;
@@ -55,10 +56,10 @@ pub(crate) struct Deployment {
 impl Deployment {
     /// Starts all nodes.
     pub(crate) fn start() -> Deployment {
-        let mut deployment = Deployment::start_cluster_with(&[SHORT_FAILED_LOGIN_DELAY]);
+        let mut deployment = Deployment::start_nodes(&[ENABLE_TOPIC], &[SHORT_FAILED_LOGIN_DELAY]);
         let mut settings = deployment.security_settings();
         settings.extend(SMALL_DISK_SETTINGS.map(str::to_owned));
-        settings.push(SHORT_FAILED_LOGIN_DELAY.to_owned());
+        settings.extend([SHORT_FAILED_LOGIN_DELAY, ENABLE_TOPIC].map(str::to_owned));
         settings.push(format!("node_id={SECURED_BROKER_ID}"));
         let flags: Vec<&str> = settings.iter().flat_map(|setting| ["--set", setting]).collect();
         deployment.standalone = Some(RunningBroker::start(&flags));
@@ -75,13 +76,18 @@ impl Deployment {
     /// Like `start_cluster`, with overrides for the broker's settings. Overriding `listeners` also drops the
     /// per-listener settings.
     pub(crate) fn start_cluster_with(overrides: &[&str]) -> Deployment {
+        Deployment::start_nodes(&[], overrides)
+    }
+
+    /// `common` are settings of all nodes of the cluster.
+    fn start_nodes(common: &[&str], overrides: &[&str]) -> Deployment {
         let mut deployment = Deployment {
             ca: authority("cluster"),
             partner_ca: authority("partner"),
             standalone: None,
             secured: None,
             unconfigured: None,
-            cluster: RunningCluster::start_controllers(1, &SMALL_DISK_SETTINGS),
+            cluster: RunningCluster::start_controllers(1, &[&SMALL_DISK_SETTINGS, common].concat()),
             dir: tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a temporary directory"),
         };
         let settings = deployment.security_settings();

@@ -14,6 +14,9 @@ pub const MIGRATION_SOURCE: &str = "migration.source";
 /// The number of times that tiering was disabled. The controller stores it among a topic's configs, but
 /// clients can neither see nor set it.
 pub const TIERING_EPOCH: &str = "remote.storage.epoch";
+/// Distinguishes the broker's `__audit_log` from an ordinary topic of that name. Like [`TIERING_EPOCH`], it is
+/// stored among the configs, and clients cannot set it.
+pub const AUDIT_LOG_MARKER: &str = "audit.log";
 
 /// The value of [`TIERING_EPOCH`].
 pub fn tiering_epoch(configs: &std::collections::BTreeMap<String, String>) -> u64 {

@@ -131,10 +131,12 @@ fn alter_one(
             let topic = existing_topic(image, name)?;
             let mut current = topic.configs.clone();
             current.remove(coord_base::config::topic::TIERING_EPOCH);
+            let marker = current.remove_entry(coord_base::config::topic::AUDIT_LOG_MARKER);
             let mut configs = apply_edit(kind, &current, &resource.edit)?;
             validate_topic_configs(&configs)?;
             check_format(image, kind, &configs)?;
-            super::reserved_topics::check_configs(name, &topic.configs, &configs)?;
+            configs.extend(marker);
+            super::reserved_topics::check_configs(topic, &configs)?;
             super::restore::check_not_restoring(image)?;
             if rules.tiers_all_topics && topic.is_tiered() {
                 configs.entry("remote.storage.enable".to_owned()).or_insert_with(|| "true".to_owned());

@@ -30,8 +30,13 @@ pub fn grow_internal_topics(
 ) -> Decision<Vec<&'static str>> {
     let mut decision = Decision::unchanged(Vec::new());
     for spec in specs {
-        if let Some(records) =
-            view.image.topic(spec.name).and_then(|topic| grow(view, topic, spec, full_brokers))
+        let is_ordinary =
+            |topic: &TopicImage| spec.name == coord_base::names::AUDIT_TOPIC && !topic.is_audit_log();
+        if let Some(records) = view
+            .image
+            .topic(spec.name)
+            .filter(|topic| !is_ordinary(topic))
+            .and_then(|topic| grow(view, topic, spec, full_brokers))
         {
             decision.records.extend(records);
             decision.reply.push(spec.name);

@@ -49,6 +49,7 @@ pub use replication::{
     elect_partition_leader, fence_broker, move_leaders_off_full_disks, reassign_partition, reassignments,
     register_cluster_broker, unfence_broker,
 };
+pub use reserved_topics::set_audit_retention;
 pub use restore::{EPOCH_JUMP, ID_JUMP, begin_restore, check_restorable, restore_metadata};
 pub use security::{
     AlterCredential, AlterQuotas, CredentialOutcomes, alter_credentials, alter_quotas, create_acls,

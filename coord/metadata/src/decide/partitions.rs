@@ -80,7 +80,7 @@ fn plan_partitions(
     command: &CreatePartitions,
     context: &mut DecideContext<'_>,
 ) -> Result<Vec<Arc<PartitionImage>>, CoordError> {
-    super::reserved_topics::check_new_partitions(&topic.name)?;
+    super::reserved_topics::check_new_partitions(topic)?;
     super::restore::check_not_restoring(image)?;
     if &*topic.name == coord_base::names::REMOTE_LOGS_TOPIC {
         return Err(CoordError::InvalidPartitions(

@@ -1,11 +1,16 @@
-//! Restrictions on the topics of the ZooKeeper tree and the schema registry. Their contents have separate
-//! permissions, so topic creation, new partitions and config changes must not offer a way to remove their
-//! records or to reject them.
+//! Restrictions on the topics of the ZooKeeper tree, the schema registry and the audit log. Their contents
+//! have separate permissions, so topic creation, new partitions and config changes must not offer a way to
+//! remove their records or to reject them.
 
 use std::collections::BTreeMap;
 
+use coord_base::config::topic::AUDIT_LOG_MARKER;
 use coord_base::error::CoordError;
-use coord_base::names::{SCHEMAS_TOPIC, ZNODES_TOPIC};
+use coord_base::names::{AUDIT_TOPIC, SCHEMAS_TOPIC, ZNODES_TOPIC};
+use storage::data_dir::FormatVersion;
+
+use super::Decision;
+use crate::{MetadataImage, MetadataRecord, TopicImage};
 
 /// The configs that are needed to move the topic to other brokers.
 const ALTERABLE_CONFIGS: [&str; 3] = [
@@ -48,10 +53,36 @@ pub(super) fn check_creation(
     Ok(())
 }
 
+/// Marks a new `__audit_log` as the audit log. Once no node of an earlier release remains, only brokers can
+/// request that name.
+pub(super) fn mark_audit_log(image: &MetadataImage, topic: &str, configs: &mut BTreeMap<String, String>) {
+    if topic == AUDIT_TOPIC && image.format_version() >= FormatVersion::V3 {
+        configs.insert(AUDIT_LOG_MARKER.to_owned(), "true".to_owned());
+    }
+}
+
+/// Sets the retention of the audit log, which clients cannot change.
+pub fn set_audit_retention(image: &MetadataImage, retention_ms: u64) -> Decision<()> {
+    let (config, value) = ("retention.ms".to_owned(), Some(retention_ms.min(i64::MAX as u64).to_string()));
+    let topic = image.topic(AUDIT_TOPIC);
+    let outdated = topic.filter(|topic| topic.is_audit_log() && topic.configs.get(&config) != value.as_ref());
+    let record = outdated.map(|topic| MetadataRecord::TopicConfig { topic_id: topic.id, config, value });
+    Decision { records: record.into_iter().collect(), reply: () }
+}
+
+/// What an existing topic holds, if it is reserved.
+fn content(topic: &TopicImage) -> Option<&str> {
+    if topic.is_audit_log() {
+        Some("the audit log")
+    } else {
+        purpose(&topic.name).map(|(content, _)| content)
+    }
+}
+
 /// Rejects additional partitions for a reserved topic.
-pub(super) fn check_new_partitions(topic: &str) -> Result<(), CoordError> {
-    if let Some((content, _)) = purpose(topic) {
-        let text = format!("{topic} holds {content} and has exactly one partition.");
+pub(super) fn check_new_partitions(topic: &TopicImage) -> Result<(), CoordError> {
+    if let Some(content) = content(topic) {
+        let text = format!("{} holds {content} and has exactly one partition.", topic.name);
         return Err(CoordError::InvalidPartitions(text));
     }
     Ok(())
@@ -60,16 +91,16 @@ pub(super) fn check_new_partitions(topic: &str) -> Result<(), CoordError> {
 /// Rejects config changes, except to [`ALTERABLE_CONFIGS`] and, for the ZooKeeper tree, back to the
 /// original values.
 pub(super) fn check_configs(
-    topic: &str,
-    current: &BTreeMap<String, String>,
+    topic: &TopicImage,
     requested: &BTreeMap<String, String>,
 ) -> Result<(), CoordError> {
-    let Some((content, _)) = purpose(topic) else { return Ok(()) };
+    let Some(content) = content(topic) else { return Ok(()) };
+    let (topic, current) = (&*topic.name, &topic.configs);
     let is_forbidden = |name: &&String| {
         let original = ZNODES_TOPIC_CONFIGS.iter().find(|(fixed, _)| fixed == name).map(|(_, value)| *value);
         let value = requested.get(*name);
         value != current.get(*name)
-            && (topic == SCHEMAS_TOPIC || value.map(String::as_str) != original)
+            && (topic != ZNODES_TOPIC || value.map(String::as_str) != original)
             && !ALTERABLE_CONFIGS.contains(&name.as_str())
     };
     match requested.keys().chain(current.keys()).find(is_forbidden) {

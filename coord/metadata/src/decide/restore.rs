@@ -34,7 +34,9 @@ pub(super) fn check_not_restoring(image: &MetadataImage) -> Result<(), CoordErro
 pub fn check_restorable(image: &MetadataImage) -> Result<(), CoordError> {
     check_not_restoring(image)?;
     let blocks_restore = |name: &str| !REPLACED_TOPICS.contains(&name) && name != REMOTE_LOGS_TOPIC;
-    let message = if let Some(topic) = image.topics().find(|topic| blocks_restore(&topic.name)) {
+    let message = if let Some(topic) =
+        image.topics().find(|topic| blocks_restore(&topic.name) && !topic.is_audit_log())
+    {
         match image.backup().filter(|backup| backup.owner >> 32 > 0) {
             Some(backup) => format!(
                 "This cluster is already restored from backup {:016x}. Another restore needs an empty cluster.",
@@ -82,6 +84,7 @@ pub fn begin_restore(
     records.extend(
         REPLACED_TOPICS
             .iter()
+            .chain(&[coord_base::names::AUDIT_TOPIC])
             .filter_map(|name| Some(MetadataRecord::RemoveTopic { topic_id: image.topic(name)?.id })),
     );
     let credentials = &image.security().credentials;

@@ -147,6 +147,9 @@ pub fn clone_topic(
     context: &mut DecideContext<'_>,
 ) -> Result<Decision<()>, CoordError> {
     super::topics::check_name(image, name, &Default::default())?;
+    if name == coord_base::names::AUDIT_TOPIC {
+        return Err(CoordError::InvalidRequest(format!("{name} is reserved for the audit log.")));
+    }
     check_configs(
         name,
         &Configs::new(),

@@ -164,7 +164,7 @@ fn plan_topic(
     context: &mut DecideContext<'_>,
 ) -> Result<TopicPlan, CoordError> {
     check_name(image, &topic.name, new_collision_keys)?;
-    let configs = check_configs(&topic.configs)?;
+    let mut configs = check_configs(&topic.configs)?;
     super::configs::check_format(image, config::ConfigResourceType::Topic, &configs)?;
     super::tiering::check_configs(&topic.name, &BTreeMap::new(), &configs, options.tiering)?;
     let partitions = if topic.assignments.is_empty() {
@@ -173,6 +173,7 @@ fn plan_topic(
         assigned_partitions(image, topic)?
     };
     super::reserved_topics::check_creation(&topic.name, partitions.len(), &configs)?;
+    super::reserved_topics::mark_audit_log(image, &topic.name, &mut configs);
     Ok(TopicPlan { configs, partitions })
 }
 

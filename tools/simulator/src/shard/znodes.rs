@@ -12,7 +12,8 @@ use coord::coordinator::Now;
 use coord::planted::Planted;
 use coord::znode::words::{ServerInfo, TargetServer};
 use coord::znode::{
-    AdminRequest, ConnectionId, Delivery, Output, ZnodeCoordinator, ZnodeRecord, ZnodeSettings,
+    AdminRequest, ConnectionId, Delivery, Output, Requester, ZnodeChange, ZnodeCoordinator, ZnodeRecord,
+    ZnodeSettings,
 };
 
 use super::host::Shard;
@@ -62,7 +63,9 @@ impl ZnodeHost for Shard {
         unreachable!("no client sends a four-letter word")
     }
 
-    fn submit_cluster_command(self: &Rc<Self>, _: ConnectionId, _: AdminRequest) {
+    fn audit_znode_change(&self, _: &ZnodeChange) {}
+
+    fn submit_cluster_command(self: &Rc<Self>, _: ConnectionId, _: Requester, _: AdminRequest) {
         unreachable!("topics are not exposed as znodes")
     }
 }

@@ -145,6 +145,10 @@ fn authorize(
         let text = format!("{name} cannot be deleted: the schema ids in records would lose their meaning.");
         return Err(error_result(selector, ErrorCode::TOPIC_AUTHORIZATION_FAILED, text));
     }
+    if image.topic(name).is_some_and(|topic| topic.is_audit_log()) {
+        let text = format!("{name} cannot be deleted: it holds the audit log.");
+        return Err(error_result(selector, ErrorCode::TOPIC_AUTHORIZATION_FAILED, text));
+    }
     // Deleting this topic would remove every znode, regardless of the znodes' own ACLs.
     if name == ZNODES_TOPIC && !is_super_user(call) {
         let text = format!("{name} holds the ZooKeeper tree: only a principal in super.users may delete it.");

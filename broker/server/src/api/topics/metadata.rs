@@ -19,9 +19,11 @@ use protocol::messages::metadata::{
     MetadataRequest, MetadataRequestTopic, MetadataResponse, MetadataResponseBroker,
     MetadataResponsePartition, MetadataResponseTopic,
 };
+use serde_json::{Value, json};
 use uuid::Uuid;
 
 use crate::api::call::{Call, HandlerResult};
+use crate::audit::{Actor, Change, Outcome, Pending};
 use crate::net::DispatchOutcome;
 use crate::shard::Shard;
 
@@ -63,7 +65,7 @@ pub(crate) async fn handle(call: Call) -> HandlerResult {
             missing.truncate(admission.admitted);
         }
         if !missing.is_empty() {
-            failures.extend(controller::auto_create(&call.shard, missing).await);
+            failures.extend(auto_create(&call, missing).await);
         }
     }
     let image = call.shard.image();
@@ -79,6 +81,24 @@ pub(crate) async fn handle(call: Call) -> HandlerResult {
         }
         outcome => outcome,
     })
+}
+
+/// Creates and audits topics, and returns the error codes of those that failed. A topic that another client
+/// has created concurrently is neither a failure nor a change.
+async fn auto_create(call: &Call, topics: Vec<NewTopic>) -> HashMap<String, ErrorCode> {
+    let new = json!({ "partitions": -1, "replication_factor": -1, "configs": {} });
+    let changes = topics.iter().map(|topic| Change::new("topic", &topic.name, &Value::Null, &new)).collect();
+    let mut pending = Pending::new(Actor::new(&call.session, &call.client_id()), "AutoCreateTopics", changes);
+    let mut failures = controller::auto_create(&call.shard, topics).await;
+    for change in std::mem::take(&mut pending.changes) {
+        match failures.get(&change.resource).copied().unwrap_or(ErrorCode::NONE) {
+            ErrorCode::TOPIC_ALREADY_EXISTS => {
+                failures.remove(&change.resource);
+            }
+            code => pending.record(&change, &Outcome::from_codes(&[code.0])),
+        }
+    }
+    failures
 }
 
 /// Auto-creation requires DESCRIBE on the topic, and CREATE on the topic or the cluster.
@@ -130,7 +150,9 @@ fn missing_topics(image: &MetadataImage, request: &MetadataRequest<'_>) -> Vec<N
     requested
         .filter_map(|topic| topic.name.as_deref())
         .filter(|name| image.topic(name).is_none() && names::validate(name).is_ok())
-        .filter(|name| !names::is_internal(name) && *name != names::CLUSTER_METADATA_TOPIC)
+        .filter(|name| {
+            !names::is_internal(name) && !names::is_reserved(name) && *name != names::CLUSTER_METADATA_TOPIC
+        })
         .filter(|name| seen.insert(*name))
         .map(|name| NewTopic {
             name: name.to_owned(),

@@ -33,7 +33,11 @@ pub(crate) async fn handle(call: Call) -> HandlerResult {
     }
     let id = &add_request.v3_and_below_transactional_id;
     // Offsets join a transaction by AddOffsetsToTxn, which checks the group's ACLs.
-    let authorize_topic = |topic: &str| match is_internal(topic) {
+    let is_audit_log = |name: &str| {
+        name == coord::names::AUDIT_TOPIC
+            && call.shard.image().topic(name).is_some_and(|topic| topic.is_audit_log())
+    };
+    let authorize_topic = |topic: &str| match is_internal(topic) || is_audit_log(topic) {
         true => Err(ErrorCode::TOPIC_AUTHORIZATION_FAILED),
         false => call.authorize(Operation::Write, ResourceType::Topic, topic),
     };

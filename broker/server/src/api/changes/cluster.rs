@@ -1,0 +1,131 @@
+//! Changes of features and nodes, repairs, and restores.
+
+use coord::metadata::MetadataImage;
+use coord::types::BrokerId;
+use protocol::messages;
+use serde_json::{Value, json};
+
+use super::{Described, describe};
+use crate::api::call::Call;
+use crate::audit::Change;
+
+/// For a response with one error code.
+macro_rules! whole {
+    ($response:ident) => {
+        reader!($response, |response, results| results.whole = Some(response.error_code))
+    };
+}
+
+pub(super) fn update_features(call: &Call, image: &MetadataImage) -> Described {
+    let request: messages::UpdateFeaturesRequest<'_> = call.decode()?;
+    if request.validate_only {
+        return Ok(None);
+    }
+    let changes = request.feature_updates.iter().map(|update| {
+        let old = json!(image.features().get(&*update.feature));
+        Change::new("feature", &update.feature, &old, &update.max_version_level.into())
+    });
+    describe(changes, whole!(UpdateFeaturesResponse))
+}
+
+fn node_change(resource_type: &'static str, image: &MetadataImage, id: i32, new: &Value) -> [Change; 1] {
+    let old = image.node(BrokerId(id)).map(|node| json!({ "host": node.host, "port": node.port }));
+    [Change::new(resource_type, &id.to_string(), &old.into(), new)]
+}
+
+pub(super) fn unregister_broker(call: &Call, image: &MetadataImage) -> Described {
+    let request: messages::UnregisterBrokerRequest<'_> = call.decode()?;
+    describe(node_change("broker", image, request.broker_id, &Value::Null), whole!(UnregisterBrokerResponse))
+}
+
+pub(super) fn unregister_controller(call: &Call, image: &MetadataImage) -> Described {
+    let request: messages::UnregisterControllerRequest<'_> = call.decode()?;
+    describe(
+        node_change("controller", image, request.controller_id, &Value::Null),
+        whole!(UnregisterControllerResponse),
+    )
+}
+
+pub(super) fn add_voter(call: &Call, _: &MetadataImage) -> Described {
+    let request: messages::AddRaftVoterRequest<'_> = call.decode()?;
+    let listeners: Value = request.listeners.iter().map(|row| format!("{}:{}", row.host, row.port)).collect();
+    let new =
+        json!({ "directory_id": protocol::uuid_text(request.voter_directory_id), "listeners": listeners });
+    describe(
+        [Change::new("voter", &request.voter_id.to_string(), &Value::Null, &new)],
+        whole!(AddRaftVoterResponse),
+    )
+}
+
+pub(super) fn remove_voter(call: &Call, image: &MetadataImage) -> Described {
+    let request: messages::RemoveRaftVoterRequest<'_> = call.decode()?;
+    describe(node_change("voter", image, request.voter_id, &Value::Null), whole!(RemoveRaftVoterResponse))
+}
+
+pub(super) fn accept_loss(call: &Call, _: &MetadataImage) -> Described {
+    let request: messages::AcceptLogLossRequest<'_> = call.decode()?;
+    if request.validate_only {
+        return Ok(None);
+    }
+    let new = json!({
+        "partition": request.partition,
+        "lost_offsets": [request.start_offset, request.end_offset],
+        "force": request.force,
+    });
+    describe([Change::new("topic", &request.topic, &Value::Null, &new)], whole!(AcceptLogLossResponse))
+}
+
+pub(super) fn rebuild_log(call: &Call, _: &MetadataImage) -> Described {
+    let request: messages::RebuildLogRequest<'_> = call.decode()?;
+    if request.validate_only {
+        return Ok(None);
+    }
+    let new = json!({ "partition": request.partition, "generations": request.generations });
+    let read = reader!(RebuildLogResponse, |response, results| {
+        (results.whole, results.is_running) = (Some(response.error_code), response.is_running);
+    });
+    describe([Change::new("topic", &request.topic, &Value::Null, &new)], read)
+}
+
+/// Omits the URL, which may contain credentials, and must be the cluster's own anyway.
+pub(super) fn restore(call: &Call, _: &MetadataImage) -> Described {
+    let request: messages::RestoreClusterRequest<'_> = call.decode()?;
+    if request.validate_only || request.url.is_none() {
+        return Ok(None);
+    }
+    let new = json!({
+        "backup": format!("{:016x}", request.backup),
+        "cluster": request.cluster,
+        "time_ms": request.time_ms,
+        "allow_partial": request.allow_partial,
+        "force": request.force,
+    });
+    describe([Change::new("cluster", "", &Value::Null, &new)], whole!(RestoreClusterResponse))
+}
+
+pub(super) fn restore_topic(call: &Call, _: &MetadataImage) -> Described {
+    let request: messages::RestoreTopicRequest<'_> = call.decode()?;
+    if request.validate_only {
+        return Ok(None);
+    }
+    let new = json!({ "source": request.source, "cluster": request.cluster, "time_ms": request.time_ms });
+    let read = reader!(RestoreTopicResponse, |response, results| {
+        (results.whole, results.is_running) = (Some(response.error_code), response.is_running);
+    });
+    describe([Change::new("topic", &request.name, &Value::Null, &new)], read)
+}
+
+pub(super) fn clone_topic(call: &Call, _: &MetadataImage) -> Described {
+    let request: messages::CloneTopicRequest<'_> = call.decode()?;
+    let new = json!({ "source": request.source });
+    describe([Change::new("topic", &request.name, &Value::Null, &new)], whole!(CloneTopicResponse))
+}
+
+pub(super) fn reclaim_backup(call: &Call, _: &MetadataImage) -> Described {
+    let request: messages::ReclaimBackupRequest<'_> = call.decode()?;
+    if request.validate_only {
+        return Ok(None);
+    }
+    let new = json!({ "force": request.force });
+    describe([Change::new("cluster", "", &Value::Null, &new)], whole!(ReclaimBackupResponse))
+}

@@ -1,0 +1,209 @@
+//! Audits the Kafka requests that make administrative changes: one record per resource, with the old value
+//! from the image, the new value from the request, and the outcome from the response.
+//!
+//! `topics`, `configs`, `security`, `groups` and `cluster` describe the requests of their subjects.
+
+/// Decodes the response for `$read`, which stores its error codes in [`Results`].
+macro_rules! reader {
+    ($response:ident, $read:expr) => {
+        |frame: &[u8], version: i16, results: &mut super::Results| {
+            let read: fn(&messages::$response<'_>, &mut super::Results) = $read;
+            if let Ok(response) = broker_engine::links::rpc::decode_response_frame(frame, version) {
+                read(&response, results);
+            }
+        }
+    };
+}
+
+mod cluster;
+mod configs;
+mod groups;
+mod security;
+mod topics;
+
+use std::collections::HashMap;
+
+use bytes::Bytes;
+use coord::metadata::MetadataImage;
+use protocol::ApiKey;
+use serde_json::Value;
+
+use super::call::{Call, FatalRequestError};
+use crate::audit::{Actor, Change, Outcome, Pending, clip, is_node};
+
+/// The limit on the resources of one request. A larger one is refused rather than audited in part.
+const CHANGES_MAX: usize = 100_000;
+
+type ResponseReader = fn(frame: &[u8], version: i16, &mut Results);
+/// `None` if the request changes nothing.
+type Described = Result<Option<Description>, FatalRequestError>;
+type Describer = fn(&Call, &MetadataImage) -> Described;
+
+/// What a request is about to change.
+struct Description {
+    changes: Vec<Change>,
+    read: ResponseReader,
+    /// An OffsetFetch request for the old value, which is not in the image.
+    offset_query: Option<Bytes>,
+}
+
+fn describe(changes: impl IntoIterator<Item = Change>, read: ResponseReader) -> Described {
+    let changes: Vec<Change> = changes.into_iter().take(CHANGES_MAX + 1).collect();
+    if changes.len() > CHANGES_MAX {
+        return Err(FatalRequestError::new(format!("the request changes more than {CHANGES_MAX} resources")));
+    }
+    Ok(Some(Description { changes, read, offset_query: None }))
+}
+
+/// What a response reports.
+#[derive(Default)]
+struct Results {
+    /// The top-level error code.
+    whole: Option<i16>,
+    /// The error codes by resource type and name.
+    by_name: HashMap<(&'static str, String), Vec<i16>>,
+    /// The error codes of the parts of a request's only resource.
+    only: Vec<i16>,
+    /// The error codes of a response that follows the order of its request.
+    by_position: Vec<i16>,
+    /// The resources that the filter at a position has matched, with their error codes.
+    matches: HashMap<usize, Vec<(Change, i16)>>,
+    /// The new value, if the broker chooses it.
+    new: Option<Value>,
+    is_running: bool,
+}
+
+impl Results {
+    fn add(&mut self, resource_type: &'static str, name: &str, codes: impl IntoIterator<Item = i16>) {
+        self.by_name.entry((resource_type, clip(name))).or_default().extend(codes);
+    }
+
+    fn outcome(&self, position: usize, change: &Change) -> Outcome {
+        let named = self.by_name.get(&(change.resource_type, change.resource.clone()));
+        let codes = Some(named.unwrap_or(&self.only)).filter(|codes| !codes.is_empty());
+        match (self.whole, codes, self.by_position.get(position)) {
+            _ if self.is_running => Outcome::Running,
+            (Some(0) | None, Some(codes), _) => Outcome::from_codes(codes),
+            (Some(0) | None, None, Some(code)) => Outcome::from_codes(&[*code]),
+            (whole, ..) => Outcome::from_codes(whole.as_slice()),
+        }
+    }
+}
+
+/// An audited request in progress.
+pub(super) struct AuditedRequest {
+    pending: Pending,
+    version: i16,
+    read: ResponseReader,
+    /// A request to the same node, whose response goes to [`AuditedRequest::set_old_offsets`]. It must be
+    /// started before the audited request.
+    pub(super) offset_query: Option<Bytes>,
+}
+
+impl AuditedRequest {
+    /// Returns `None` if the request is not audited. An audited request that cannot be described fails.
+    #[inline]
+    pub(super) fn begin(call: &Call) -> Result<Option<AuditedRequest>, FatalRequestError> {
+        let Some(describer) = describer(call.key).filter(|_| !is_node(&call.session)) else {
+            return Ok(None);
+        };
+        if groups::is_application_request(call) {
+            return Ok(None);
+        }
+        Ok(describer(call, &call.shard.image())?.map(|Description { changes, read, offset_query }| {
+            let pending =
+                Pending::new(Actor::new(&call.session, &call.client_id()), call.key.name(), changes);
+            AuditedRequest { pending, version: call.version, read, offset_query }
+        }))
+    }
+
+    pub(super) fn set_old_offsets(&mut self, response: &[u8]) {
+        let old = groups::committed_offsets(response);
+        self.pending.changes.iter_mut().for_each(|change| change.set_old(&old));
+    }
+
+    /// Writes the records. `response` includes its length prefix.
+    pub(super) fn finish(mut self, response: &[u8]) {
+        let mut results = Results::default();
+        (self.read)(response, self.version, &mut results);
+        for (position, mut change) in std::mem::take(&mut self.pending.changes).into_iter().enumerate() {
+            if let Some(matches) = results.matches.get(&position) {
+                for (matched, code) in matches {
+                    self.pending.record(matched, &Outcome::from_codes(&[*code]));
+                }
+                continue;
+            }
+            if let Some(new) = &results.new {
+                change.set_new(new);
+            }
+            self.pending.record(&change, &results.outcome(position, &change));
+        }
+    }
+}
+
+#[inline]
+fn describer(key: ApiKey) -> Option<Describer> {
+    Some(match key {
+        ApiKey::CreateTopics => topics::create,
+        ApiKey::DeleteTopics => topics::delete,
+        ApiKey::CreatePartitions => topics::create_partitions,
+        ApiKey::DeleteRecords => topics::delete_records,
+        ApiKey::ElectLeaders => topics::elect_leaders,
+        ApiKey::AlterPartitionReassignments => topics::reassign,
+        ApiKey::AlterReplicaLogDirs => topics::move_replicas,
+        ApiKey::WriteTxnMarkers => topics::write_markers,
+        ApiKey::AlterConfigs => configs::replace,
+        ApiKey::IncrementalAlterConfigs => configs::alter,
+        ApiKey::CreateAcls => security::create_acls,
+        ApiKey::DeleteAcls => security::delete_acls,
+        ApiKey::AlterClientQuotas => security::alter_quotas,
+        ApiKey::AlterUserScramCredentials => security::alter_credentials,
+        ApiKey::CreateDelegationToken => security::create_token,
+        ApiKey::RenewDelegationToken => security::renew_token,
+        ApiKey::ExpireDelegationToken => security::expire_token,
+        ApiKey::DeleteGroups => groups::delete,
+        ApiKey::OffsetCommit => groups::reset_offsets,
+        ApiKey::OffsetDelete => groups::delete_offsets,
+        ApiKey::AlterShareGroupOffsets => groups::reset_share_offsets,
+        ApiKey::DeleteShareGroupOffsets => groups::delete_share_offsets,
+        ApiKey::LeaveGroup => groups::remove_members,
+        ApiKey::InitProducerId => groups::fence_producer,
+        ApiKey::UpdateFeatures => cluster::update_features,
+        ApiKey::UnregisterBroker => cluster::unregister_broker,
+        ApiKey::UnregisterController => cluster::unregister_controller,
+        ApiKey::AddRaftVoter => cluster::add_voter,
+        ApiKey::RemoveRaftVoter => cluster::remove_voter,
+        ApiKey::AcceptLogLoss => cluster::accept_loss,
+        ApiKey::RebuildLog => cluster::rebuild_log,
+        ApiKey::RestoreCluster => cluster::restore,
+        ApiKey::RestoreTopic => cluster::restore_topic,
+        ApiKey::CloneTopic => cluster::clone_topic,
+        ApiKey::ReclaimBackup => cluster::reclaim_backup,
+        _ => return None,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::api::table::SUPPORTED_APIS;
+
+    #[test]
+    fn every_api_is_audited_or_declared_as_not_administrative() {
+        let reads = "Fetch OffsetFetch FindCoordinator ApiVersions OffsetForLeaderEpoch ConsumerGroupDescribe \
+            ShareGroupDescribe StreamsGroupDescribe VerifyLog VerifyRestorePoint SchemaLog";
+        let of_applications = "Produce CopyRecords JoinGroup Heartbeat SyncGroup SaslHandshake SaslAuthenticate \
+            AddPartitionsToTxn AddOffsetsToTxn EndTxn TxnOffsetCommit ConsumerGroupHeartbeat ShareGroupHeartbeat \
+            ShareFetch ShareAcknowledge GetTelemetrySubscriptions PushTelemetry \
+            StreamsGroupTopologyDescriptionUpdate";
+        let audited_by_their_handlers = "Metadata StreamsGroupHeartbeat SchemaRegistry";
+        let declared = [reads, of_applications, audited_by_their_handlers].join(" ");
+        for api in SUPPORTED_APIS {
+            let name = api.key.name();
+            let is_declared = declared.split_whitespace().any(|declared| declared == name)
+                || name.starts_with("Describe")
+                || name.starts_with("List");
+            assert_ne!(describer(api.key).is_some(), is_declared, "{name}");
+        }
+    }
+}
