@@ -32,7 +32,12 @@ const COLUMNS = [
   { title: "Received", number: true, cell: (row) => bytes(row.received_bytes) },
   { title: "Sent", number: true, cell: (row) => bytes(row.sent_bytes) },
   { title: "Throttled", number: true, cell: (row) => [row.is_throttled ? [h("span", { class: "badge warn" }, "now"), " "] : null, row.throttled_ms ? duration(row.throttled_ms) : null] },
-  { title: "Topics", cell: (row) => [topics("produces", row.produced_topics), topics("consumes", row.consumed_topics), detail(row.has_more_topics && "and more")] },
+  { title: "Topics", cell: (row) => [
+    topics("produces", row.produced_topics),
+    row.produced_topics.length && row.consumed_topics.length ? h("br", null) : null,
+    topics("consumes", row.consumed_topics),
+    detail(row.has_more_topics && "and more"),
+  ] },
 ];
 
 /**
@@ -41,7 +46,7 @@ const COLUMNS = [
  */
 function topics(verb, names) {
   const links = names.map((topic, index) => [index ? ", " : " ", h("a", { href: link(["topics", topic], {}) }, name(topic))]);
-  return names.length ? h("div", null, h("span", { class: "quiet" }, verb), links) : null;
+  return names.length ? [h("span", { class: "quiet" }, verb), links] : null;
 }
 
 /** @param {{ main: HTMLElement, query: URLSearchParams, signal: AbortSignal }} page */

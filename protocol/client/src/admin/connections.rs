@@ -98,7 +98,7 @@ fn failure_text(error: &ClientError) -> String {
     // The console does not negotiate versions, and a link between nodes carries only a message.
     let is_unsupported = matches!(error, ClientError::Unsupported { .. })
         || error.code() == Some(ErrorCode::UNSUPPORTED_VERSION)
-        || text.ends_with("is not supported on this node");
+        || text.contains("unknown API key");
     if is_unsupported { "it runs an earlier release, which cannot list them".to_owned() } else { text }
 }
 
