@@ -22,9 +22,6 @@ use super::output::{
 };
 use super::pre_votes::{PreVotes, UNVERIFIED};
 
-/// The number of ticks over which followers spread their campaigns after learning that the leader is down.
-const LEADER_DOWN_JITTER_TICKS: u64 = 3;
-
 /// The Raft settings of a controller.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct QuorumConfig {
@@ -96,6 +93,8 @@ pub struct QuorumNode {
     /// The sequence number of the last ReadIndex request.
     last_read: u64,
     pre_votes: PreVotes,
+    /// The term whose leader was reported down, until this node has reacted to a rival candidate.
+    leader_down_term: Option<u64>,
     /// The last term whose leader proved to have all entries committed here. `None` if there was none since
     /// startup.
     verified_term: Option<u64>,
@@ -145,6 +144,7 @@ impl QuorumNode {
             rewrite: None,
             last_read: 0,
             pre_votes: PreVotes::default(),
+            leader_down_term: None,
             verified_term: None,
             has_diverged: false,
             diverged_members: BTreeSet::new(),
@@ -248,6 +248,11 @@ impl QuorumNode {
             {
                 self.on_leader_message(message)?
             }
+            MessageType::MsgRequestPreVote
+                if self.leader_down_term == Some(self.term()) && self.raft.raft.leader_id == INVALID_ID =>
+            {
+                self.on_rival_pre_vote(message)
+            }
             MessageType::MsgRequestPreVoteResponse if self.raft.raft.state == StateRole::PreCandidate => {
                 if let Some(response) = self.pre_votes.receive(message, self.verified_term.is_some()) {
                     self.step(response);
@@ -278,6 +283,37 @@ impl QuorumNode {
         // A response from a removed member fails here, which is harmless.
         let _ = self.raft.step(message);
         self.set_election_timeout();
+    }
+
+    /// Handles a pre-vote request after the leader was reported down. All voters learn of that at about the
+    /// same time, and a failed round would cost an election timeout.
+    fn on_rival_pre_vote(&mut self, request: Message) {
+        let (rival, queued) = (request.from, self.raft.raft.msgs.len());
+        self.step(request);
+        let Some(response) = self.raft.raft.msgs.get(queued) else { return };
+        if response.reject {
+            // The rival is behind. It may have ignored an earlier request, when it still trusted the leader.
+            self.leader_down_term = None;
+            self.campaign_after(0);
+        } else if rival < self.raft.raft.id {
+            // Withdraw, because two candidates that grant each other's pre-votes split the vote.
+            self.leader_down_term = None;
+            self.forget_leader();
+        }
+    }
+
+    /// Becomes a follower without a leader, and restarts the election timeout.
+    fn forget_leader(&mut self) {
+        let term = self.term();
+        self.raft.raft.become_follower(term, INVALID_ID);
+        self.set_election_timeout();
+    }
+
+    /// Lets the election timeout expire after `ticks`, or immediately if that is 0.
+    fn campaign_after(&mut self, ticks: usize) {
+        let raft = &mut self.raft.raft;
+        raft.election_elapsed = raft.randomized_election_timeout().saturating_sub(ticks + 1);
+        self.tick();
     }
 
     fn release_pre_votes(&mut self) {
@@ -323,9 +359,7 @@ impl QuorumNode {
     /// log stays as it is.
     pub fn diverge(&mut self) {
         self.has_diverged = true;
-        let term = self.term();
-        self.raft.raft.become_follower(term, INVALID_ID);
-        self.set_election_timeout();
+        self.forget_leader();
     }
 
     /// Validates the commit index of a heartbeat. `raft` trusts it, but a restored log may lack that entry or
@@ -435,17 +469,15 @@ impl QuorumNode {
     /// waiting for the election timeout. A false report is harmless: voters in contact with the leader deny
     /// the pre-vote.
     pub fn on_peer_down(&mut self, node: BrokerId) {
-        let raft = &mut self.raft.raft;
+        let raft = &self.raft.raft;
         if raft.state != StateRole::Follower || raft.leader_id != raft_id(node) {
             return;
         }
-        let term = raft.term;
-        raft.become_follower(term, INVALID_ID);
-        self.set_election_timeout();
-        let raft = &mut self.raft.raft;
-        // Stagger the campaigns, because simultaneous candidates split the vote.
-        let delay_ticks = 1 + (mix(self.config.seed ^ raft.id ^ term) % LEADER_DOWN_JITTER_TICKS) as usize;
-        raft.election_elapsed = raft.randomized_election_timeout().saturating_sub(delay_ticks);
+        self.leader_down_term = Some(raft.term);
+        self.forget_leader();
+        // Campaign in the order of ids, because simultaneous candidates split the vote.
+        let me = self.config.node_id;
+        self.campaign_after(self.members.voters.iter().filter(|id| **id < me && **id != node).count());
     }
 
     /// Compacts the log. `data` is the image after all entries that were output as committed so far.

@@ -150,6 +150,11 @@ async fn run_sender<H: ControllerHost>(
                 if backoff.is_first_failure() {
                     broker_log::info!(node = to.0, %error, "cannot reach metadata quorum member; retrying");
                 }
+                if queue.down_since_ms.get().is_some()
+                    && let Some(quorum) = quorum.upgrade()
+                {
+                    quorum.on_member_down(to);
+                }
                 let redial = std::pin::pin!(queue.redial.notified());
                 if let Either::Left(_) = select(redial, shard.sleep(delay)).await {
                     continue;
@@ -160,9 +165,6 @@ async fn run_sender<H: ControllerHost>(
         let lost = queue.messages.take();
         lost.iter().filter(|message| message.is_snapshot()).for_each(|_| quorum.on_snapshot_sent(to, false));
         quorum.on_disconnected(to);
-        if queue.down_since_ms.get().is_some() {
-            quorum.on_member_down(to);
-        }
     }
 }
 

@@ -104,20 +104,37 @@ fn a_read_is_confirmed_only_by_a_majority_and_writes_nothing() {
 }
 
 #[test]
-fn a_leader_reported_down_is_replaced_within_a_few_ticks_unless_the_vote_is_split() {
-    for seed in storage::sweep::seeds(0..20) {
+fn a_leader_reported_down_is_replaced_within_a_tick_and_without_a_split_vote() {
+    for seed in storage::sweep::seeds(0..200) {
         let mut cluster = Cluster::new(3, seed);
         let leader = cluster.elect();
         cluster.settle(5);
+        let term = cluster.node(leader).term();
+        let mut others: Vec<BrokerId> = cluster.ids().into_iter().filter(|id| *id != leader).collect();
+        let [is_reversed, has_lagging_voter, is_second_report_late, ticks_at_once] =
+            [1, 2, 4, 8].map(|bit| seed & bit != 0);
+        if has_lagging_voter {
+            cluster.isolated = Some(others[usize::from(seed & 16 != 0)]);
+            cluster.propose(leader, 1).unwrap();
+            cluster.settle(1);
+            cluster.isolated = None;
+        }
         cluster.crash(leader, 0);
-        let others: Vec<BrokerId> = cluster.ids().into_iter().filter(|id| *id != leader).collect();
-        others.iter().for_each(|id| cluster.report_down(*id, leader));
-        cluster.settle(4);
-        let leaders = others.iter().filter(|id| cluster.node(**id).is_active_leader()).count();
-        // If both campaign in the same tick, a later round decides.
-        let is_tie = others.iter().all(|id| !cluster.node(*id).leader().is_some());
-        assert!(leaders == 1 || is_tie, "seed {seed}: {leaders} leaders");
-        assert!(others.contains(&cluster.elect()));
+        if is_reversed {
+            others.reverse();
+        }
+        for id in &others {
+            cluster.report_down(*id, leader);
+            if ticks_at_once {
+                cluster.tick(*id);
+            }
+            if is_second_report_late && *id == others[0] {
+                cluster.settle(1);
+            }
+        }
+        cluster.settle(1);
+        assert!(others.iter().any(|id| cluster.node(*id).is_active_leader()), "seed {seed}");
+        assert_eq!(cluster.node(others[0]).term(), term + 1, "seed {seed}");
     }
 }
 
