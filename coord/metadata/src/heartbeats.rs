@@ -10,7 +10,8 @@ use super::image::MetadataImage;
 use super::partition::PartitionImage;
 
 /// The time for which a broker's address must have no listener before the broker counts as down.
-const DOWN_GRACE_MS: i64 = 200;
+/// Clients with default backoff look for the new leader after about 100, 300 and 700 ms.
+pub const DOWN_GRACE_MS: i64 = 100;
 
 /// The directories that reject appends because their disk is full, by broker.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

@@ -11,6 +11,7 @@ use coord::metadata::decide::{
     AlterCredential, alter_credentials, balance_leaders, clear_stale_elr, create_cluster,
     elect_missing_leaders, fence_broker, grow_internal_topics, remove_expired_tokens,
 };
+use coord::metadata::heartbeats::DOWN_GRACE_MS;
 use coord::metadata::{Decision, MetadataImage, TopicImage};
 use coord::security::UserLine;
 use coord::types::BrokerId;
@@ -23,7 +24,7 @@ use super::{Controller, ControllerError};
 
 const LOGGER: &str = "broker::controller::duties";
 
-/// The interval between checks for exited brokers and expired sessions.
+/// The maximum interval between checks for exited brokers and expired sessions.
 const SESSION_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// If the sleep between two checks takes longer than the session timeout divided by this, the controller
 /// itself has stalled (its process was suspended or its machine overloaded), and all sessions restart.
@@ -108,11 +109,13 @@ fn is_active_in_term<H: ControllerHost>(shard: &Rc<H>, term: u64) -> bool {
 async fn watch_sessions<H: ControllerHost>(shard: Rc<H>, term: u64) {
     let session_ms = millis(shard.controller_config().session_timeout);
     let mut elections = ElectionScheduler::default();
+    let down_members = || shard.metadata().quorum().map(|quorum| quorum.down_members()).unwrap_or_default();
+    let mut checked_ms = None;
     while is_active_in_term(&shard, term) {
         let sleep_start_ms = shard.now_ms();
-        shard.sleep(SESSION_CHECK_INTERVAL).await;
+        shard.sleep(session_check_delay(&down_members(), checked_ms, sleep_start_ms)).await;
+        checked_ms = Some(shard.now_ms());
         let Some(controller) = shard.metadata().controller.get() else { return };
-        let down_members = shard.metadata().quorum().map(|quorum| quorum.down_members()).unwrap_or_default();
         let (exited, expired) = controller
             .inspect(|image, sessions| {
                 let now_ms = shard.now_ms();
@@ -120,7 +123,7 @@ async fn watch_sessions<H: ControllerHost>(shard: Rc<H>, term: u64) {
                     sessions.reset(now_ms);
                 }
                 sessions.expire_full_disks(session_ms, now_ms);
-                let exited = sessions.exited(image, &down_members, now_ms);
+                let exited = sessions.exited(image, &down_members(), now_ms);
                 let mut expired = sessions.expired(image, session_ms, now_ms);
                 expired.retain(|broker| !exited.contains(broker));
                 (exited, expired)
@@ -134,6 +137,21 @@ async fn watch_sessions<H: ControllerHost>(shard: Rc<H>, term: u64) {
         }
         elections.run_if_due(&*shard, controller);
     }
+}
+
+/// The time until the next check, which is early if a member's grace period ends after the last check, at
+/// `checked_ms`. A new controller thus fences its predecessor without delay.
+fn session_check_delay(
+    down_members: &[(BrokerId, MonotonicMs)],
+    checked_ms: Option<MonotonicMs>,
+    now_ms: MonotonicMs,
+) -> Duration {
+    down_members
+        .iter()
+        .map(|(_, since_ms)| *since_ms + DOWN_GRACE_MS)
+        .filter(|due_ms| checked_ms.is_none_or(|checked_ms| *due_ms > checked_ms))
+        .map(|due_ms| Duration::from_millis((due_ms - now_ms).max(0).unsigned_abs()))
+        .fold(SESSION_CHECK_INTERVAL, Duration::min)
 }
 
 /// Schedules the unclean elections that become possible when a partition loses its last in-sync replica, or a

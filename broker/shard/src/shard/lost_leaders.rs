@@ -1,8 +1,8 @@
 //! Leaders whose process seems to have exited, until the controller has fenced them.
 //!
-//! A client requests metadata as soon as its connection to a leader is reset. If the response still names
-//! that leader, librdkafka waits up to a second before the next request, and another second if that response
-//! drops the broker too. A partition without a leader makes it retry with its short backoff.
+//! A client requests metadata as soon as its connection to a leader is reset. Unless the response names
+//! the new leader, the client backs off, librdkafka for up to a second. The response therefore waits briefly
+//! for the fencing. After that, it reports no leader, which clients retry sooner than an unreachable one.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -10,8 +10,10 @@ use std::time::Duration;
 
 use broker_engine::links::DialHost;
 use broker_runtime as runtime;
+use broker_runtime::clock::monotonic_ms;
 use broker_transport::cluster::LinkError;
 use coord::types::BrokerId;
+use storage::MonotonicMs;
 
 use super::Shard;
 
@@ -20,23 +22,46 @@ const PROBE_INTERVAL: Duration = Duration::from_millis(100);
 /// The maximum time that a leader is treated as lost. If it has not been fenced by then, it may be
 /// unreachable only from this broker.
 const LOST_DURATION_MAX: Duration = Duration::from_secs(2);
+/// For how long after the loss of a leader Metadata responses wait for its fencing.
+const FENCING_WAIT_MS: i64 = 500;
+const FENCING_CHECK_INTERVAL: Duration = Duration::from_millis(10);
 
-/// One shard's list of lost leaders. A broker appears once for each running probe.
+/// One shard's list of lost leaders, with the time of the loss. A broker appears once for each running probe.
 #[derive(Debug, Default)]
-pub(crate) struct LostLeaders(RefCell<Vec<BrokerId>>);
+pub(crate) struct LostLeaders(RefCell<Vec<(BrokerId, MonotonicMs)>>);
 
 impl LostLeaders {
     pub(crate) fn contains(&self, broker: BrokerId) -> bool {
-        self.0.borrow().contains(&broker)
+        self.0.borrow().iter().any(|(lost, _)| *lost == broker)
+    }
+
+    /// Whether a leader that was lost a moment ago is still unfenced.
+    fn expects_fencing(&self, is_unfenced: impl Fn(BrokerId) -> bool, now_ms: MonotonicMs) -> bool {
+        self.0
+            .borrow()
+            .iter()
+            .any(|(lost, since_ms)| now_ms - *since_ms < FENCING_WAIT_MS && is_unfenced(*lost))
     }
 
     fn update(&self, broker: BrokerId, is_lost: bool) {
         let mut brokers = self.0.borrow_mut();
         if is_lost {
-            brokers.push(broker);
-        } else if let Some(index) = brokers.iter().position(|other| *other == broker) {
+            brokers.push((broker, monotonic_ms()));
+        } else if let Some(index) = brokers.iter().position(|(other, _)| *other == broker) {
             brokers.swap_remove(index);
         }
+    }
+}
+
+/// Waits until the leaders that were just lost are fenced, for at most `FENCING_WAIT_MS`.
+pub async fn wait_for_fencing(shard: &Shard) {
+    let (lost, start_ms) = (&shard.replication.lost_leaders, monotonic_ms());
+    let mut now_ms = start_ms;
+    while now_ms - start_ms < FENCING_WAIT_MS
+        && lost.expects_fencing(|id| shard.image().is_active(id), now_ms)
+    {
+        runtime::sleep(FENCING_CHECK_INTERVAL).await;
+        now_ms = monotonic_ms();
     }
 }
 
@@ -77,5 +102,20 @@ fn broadcast(shard: &Shard, leader: BrokerId, is_lost: bool) {
         shard
             .mesh
             .send(other, move |target: &Rc<Shard>| target.replication.lost_leaders.update(leader, is_lost));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn fencing_is_expected_only_for_an_unfenced_leader_that_was_just_lost() {
+        let lost = LostLeaders(RefCell::new(vec![(BrokerId(1), MonotonicMs(0))]));
+        assert!(lost.expects_fencing(|_| true, MonotonicMs(FENCING_WAIT_MS - 1)));
+        assert!(!lost.expects_fencing(|_| true, MonotonicMs(FENCING_WAIT_MS)));
+        assert!(!lost.expects_fencing(|id| id != BrokerId(1), MonotonicMs(0)));
+        lost.update(BrokerId(1), false);
+        assert!(!lost.expects_fencing(|_| true, MonotonicMs(0)));
     }
 }

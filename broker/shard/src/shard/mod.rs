@@ -11,7 +11,7 @@ mod control;
 pub(crate) mod dynamic_config;
 pub mod event;
 pub mod http;
-pub(crate) mod lost_leaders;
+pub mod lost_leaders;
 pub mod peers;
 pub mod quotas;
 pub mod relays;

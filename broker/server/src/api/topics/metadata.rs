@@ -25,7 +25,7 @@ use uuid::Uuid;
 use crate::api::call::{Call, HandlerResult};
 use crate::audit::{Actor, Change, Outcome, Pending};
 use crate::net::DispatchOutcome;
-use crate::shard::Shard;
+use crate::shard::{Shard, lost_leaders};
 
 /// The value of an authorized operations field that was not requested.
 pub(crate) const AUTHORIZED_OPERATIONS_OMITTED: i32 = i32::MIN;
@@ -68,6 +68,7 @@ pub(crate) async fn handle(call: Call) -> HandlerResult {
             failures.extend(auto_create(&call, missing).await);
         }
     }
+    lost_leaders::wait_for_fencing(&call.shard).await;
     let image = call.shard.image();
     let controller_id = call.shard.metadata.controller_id(&image);
     let builder = ResponseBuilder { call: &call, image: &image, request: &request, failures: &failures };

@@ -428,9 +428,9 @@ fn a_broker_that_stops_listening_expires_early_unless_it_sends_a_heartbeat() {
     // The start of a new controller does not count as contact with brokers that went down before it.
     let mut sessions = BrokerSessions::new(MonotonicMs(1_050));
     let down_since = [(BROKERS[0], MonotonicMs(1_000)), (BROKERS[1], MonotonicMs(1_000))];
-    assert!(sessions.exited(&cluster.image, &down_since, MonotonicMs(1_199)).is_empty());
-    sessions.touch(BROKERS[1], MonotonicMs(1_100));
-    assert_eq!(sessions.exited(&cluster.image, &down_since, MonotonicMs(1_200)), [(BROKERS[0], epochs[0])]);
+    assert!(sessions.exited(&cluster.image, &down_since, MonotonicMs(1_099)).is_empty());
+    sessions.touch(BROKERS[1], MonotonicMs(1_060));
+    assert_eq!(sessions.exited(&cluster.image, &down_since, MonotonicMs(1_100)), [(BROKERS[0], epochs[0])]);
     cluster.fence(BROKERS[0]);
     assert!(
         sessions.exited(&cluster.image, &down_since, MonotonicMs(1_300)).is_empty(),
