@@ -3,6 +3,9 @@
 There is one pipeline for each client and group protocol, with the client's default timeouts. None may hang or need a new producer, and each
 output must equal the input. librdkafka is the most sensitive: send_offsets_to_transaction never returns if the group's cached coordinator
 disappears before it has responded with NOT_COORDINATOR (https://github.com/confluentinc/librdkafka/issues/5511).
+
+Known failure: librdkafka assumes that a batch rejected with NOT_LEADER_OR_FOLLOWER was not appended. If the application aborts before the
+retry, it reuses the batch's sequence numbers, and gets a fatal OUT_OF_ORDER_SEQUENCE_NUMBER from a new leader that has the batch.
 """
 
 import argparse
@@ -20,7 +23,7 @@ from exactly_once import NODES, PARTITIONS, PROGRAMS, Copier, Copy, Writer, wait
 from ledger import committed
 from restarts import brokerctl
 
-INPUT, PROTOCOLS, ABORTED_SHARE = "input", ("classic", "consumer"), 0.1
+INPUT, PROTOCOLS = "input", ("classic", "consumer")
 # Below the clients' session and transaction timeouts, so that a pipeline that only recovers through them counts as hung.
 PROGRESS_SECONDS = 30
 
@@ -28,9 +31,9 @@ PROGRESS_SECONDS = 30
 class Pipeline(Copier):
     """A copier whose name is also its transactional id, group and output topic."""
 
-    def __init__(self, make: str, protocol: str, folder: str) -> None:
+    def __init__(self, make: str, protocol: str, folder: str, aborted_share: float) -> None:
         name = f"{make}-{protocol}"
-        super().__init__(name, make, folder, [name, INPUT, name, str(ABORTED_SHARE)], protocol)
+        super().__init__(name, make, folder, [name, INPUT, name, str(aborted_share)], protocol)
         self.protocol = protocol
 
     def commits(self) -> int:
@@ -85,6 +88,7 @@ def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--runs", type=int, default=3, help="how often all brokers are restarted")
     parser.add_argument("--rate", type=float, default=30, help="input records per second")
+    parser.add_argument("--aborted", type=float, default=0.1, help="the share of transactions that pipelines abort")
     options = parser.parse_args()
     report, cluster = Report("clean-stop"), Cluster(NODES, "--set", "min.insync.replicas=2")
     cluster.start()
@@ -96,7 +100,7 @@ def main() -> int:
         created.result(30)
     writer = Writer(cluster.bootstrap, INPUT, options.rate, at_least=PARTITIONS)
     writer.start()
-    pipelines = [Pipeline(make, protocol, cluster.folder) for make in PROGRAMS for protocol in PROTOCOLS]
+    pipelines = [Pipeline(make, protocol, cluster.folder, options.aborted) for make in PROGRAMS for protocol in PROTOCOLS]
     try:
         wait_for_commits(pipelines, "at the start", seconds=180)
         protocols = {group.group_id: group.type.name.lower() for group in admin.list_consumer_groups().result(30).valid}
