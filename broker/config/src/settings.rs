@@ -384,8 +384,9 @@ settings! {
     /// Also write the audit records of administrative changes to the protected topic `__audit_log`. Set it on
     /// all nodes, including controllers.
     audit_topic_enable: bool = false;
-    /// Time that `__audit_log` keeps its records. The active controller's value applies.
-    audit_topic_retention_ms: u64 = 7_776_000_000;
+    /// Time that `__audit_log` keeps its records. The active controller's value applies. Empty: the topic keeps
+    /// its current retention, which starts at 90 days.
+    audit_topic_retention_ms: Option<u64> = None;
 
     /// Principals that bypass all ACLs, such as "User:admin;User:operator". (Kafka: `super.users`)
     super_users as "super.users": Principals = Principals::default();

@@ -18,6 +18,7 @@ use crate::shard::Shard;
 
 const LOGGER: &str = "broker::audit";
 
+const INITIAL_RETENTION_MS: u64 = 90 * 24 * 3_600_000;
 const BATCH_BYTES: usize = 256 << 10;
 const RETRY_BACKOFF: Duration = Duration::from_millis(250);
 /// The number of consecutive failures before a warning. A leader change causes fewer.
@@ -109,7 +110,7 @@ async fn create(shard: &Rc<Shard>) -> Result<(), WriteError> {
         return Err(WriteError::OldFormat);
     }
     let replicas = shard.image().brokers().count().clamp(1, 3);
-    let retention_ms = shard.config().audit_topic_retention_ms.to_string();
+    let retention_ms = shard.config().audit_topic_retention_ms.unwrap_or(INITIAL_RETENTION_MS).to_string();
     // Every config is set whose broker default, which clients can change, could remove or reject records.
     let configs = [
         ("cleanup.policy", "delete"),
@@ -139,9 +140,10 @@ async fn create(shard: &Rc<Shard>) -> Result<(), WriteError> {
     }
 }
 
-/// Applies this node's `audit_topic_retention_ms`, if it is the active controller.
+/// Applies this node's `audit_topic_retention_ms`, if it is the active controller. A node that lacks the
+/// setting changes nothing, so that forgetting it deletes no records.
 async fn update_retention(shard: &Rc<Shard>) {
-    let retention_ms = shard.config().audit_topic_retention_ms;
+    let Some(retention_ms) = shard.config().audit_topic_retention_ms else { return };
     if !set_audit_retention(&shard.image(), retention_ms).records.is_empty()
         && submit_with_view(shard, move |view| Ok(set_audit_retention(view.image, retention_ms)))
             .await

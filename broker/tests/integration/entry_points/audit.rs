@@ -192,6 +192,12 @@ fn records_survive_a_clean_stop_and_the_retention_follows_its_setting() {
         RunningBroker::start_in(dir, &["--set", ENABLE_TOPIC, "--set=audit_topic_retention_ms=987654321"]);
     assert_eq!(read(&broker)[0]["resource"], "t");
     wait_until(|| get(&broker, "/v1/topics/__audit_log/configs").to_string().contains("987654321"));
+
+    let (_, dir) = broker.terminate_keeping_data();
+    let broker = RunningBroker::start_in(dir, &["--set", ENABLE_TOPIC]);
+    brokerctl(&broker, "topic create u", "");
+    assert_eq!(read(&broker)[1]["resource"], "u");
+    assert!(get(&broker, "/v1/topics/__audit_log/configs").to_string().contains("987654321"));
 }
 
 #[test]
