@@ -40,10 +40,9 @@ pub fn snapshot(shard: &Rc<Shard>) -> LocalBoxFuture<'static, MetricsSnapshot> {
                 shard.metrics.topics.stats(&image, shard.broker_id(), &live.topic_defaults, logs);
         }
         if config.group_metrics_max > 0 {
-            let (lags, deleted) =
-                futures::future::join(lag::shard_lags(&shard), lag::deleted_unconsumed(&shard)).await;
+            let lag::Backlog { lags, deleted_unconsumed } = lag::shard_backlog(&shard).await;
             collected.lags = lags;
-            for ((group, topic), count) in deleted.iter().take(config.group_metrics_max as usize) {
+            for ((group, topic), count) in deleted_unconsumed.iter().take(config.group_metrics_max as usize) {
                 let help = "Deleted offsets that the share group has neither finished nor skipped yet.";
                 collected.samples.gauge(
                     "broker_share_deleted_unfinished_records",

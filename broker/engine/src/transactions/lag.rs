@@ -10,12 +10,11 @@ use coord::config::group::GroupCoordinatorConfig;
 use coord::config::group::share::{OffsetReset, ShareConfig};
 use coord::group::{Group, GroupCoordinator};
 use coord::metadata::MetadataImage;
-use protocol::client::EARLIEST_TIMESTAMP;
 use protocol::client::lag::{LogRange, consumed_partitions};
 use storage::{PartitionId, TopicIdPartition};
 use uuid::Uuid;
 
-use super::log_ranges::{list_offsets, log_ranges};
+use super::log_ranges::log_ranges;
 use crate::coordinators::host::CoordinatorHost;
 use crate::transactions::host::TransactionHost;
 
@@ -96,26 +95,27 @@ impl ShareProgress {
     }
 }
 
-/// Returns the lags of all groups coordinated on this shard. Omits topics without any known log range.
-pub async fn shard_lags<H: TransactionHost>(host: &Rc<H>) -> Lags {
-    // Two passes, so that memory does not grow with the product of groups and partitions.
+/// The backlog of the groups that a shard coordinates. Omits topics without any known log range.
+pub struct Backlog {
+    pub lags: Lags,
+    /// The records below the log start offset that share groups have neither acknowledged nor archived. A
+    /// group skips them only while the share partition is loaded on its leader.
+    pub deleted_unconsumed: Lags,
+}
+
+pub async fn shard_backlog<H: TransactionHost>(host: &Rc<H>) -> Backlog {
+    // Several passes, so that memory does not grow with the product of groups and partitions.
     let mut partitions = BTreeSet::new();
     for_each_group(host, &|_| true, &mut |_, positions| partitions.extend(positions.into_keys())).await;
     let logs = log_ranges(host, partitions).await;
-    sum_by_topic(host, &|_| true, &|id, position| Some(position.lag(*logs.get(id)?))).await
-}
-
-/// Counts the records below the log start offset that this shard's share groups have neither acknowledged nor
-/// archived. A group skips them only while the share partition is loaded on its leader.
-pub async fn deleted_unconsumed<H: TransactionHost>(host: &Rc<H>) -> Lags {
-    let (mut partitions, is_share) = (BTreeSet::new(), |group: &Group| matches!(group, Group::Share(_)));
-    for_each_group(host, &is_share, &mut |_, positions| partitions.extend(positions.into_keys())).await;
-    let starts = list_offsets(host, partitions, EARLIEST_TIMESTAMP).await;
     let deleted = |id: &TopicIdPartition, position: &Position| {
-        Some(position.lag(LogRange { start: position.offset?, end: *starts.get(id)? }))
+        Some(position.lag(LogRange { start: position.offset?, end: logs.get(id)?.start }))
             .filter(|count| *count > 0)
     };
-    sum_by_topic(host, &is_share, &deleted).await
+    Backlog {
+        lags: sum_by_topic(host, &|_| true, &|id, position| Some(position.lag(*logs.get(id)?))).await,
+        deleted_unconsumed: sum_by_topic(host, &|group| matches!(group, Group::Share(_)), &deleted).await,
+    }
 }
 
 /// Sums `count` over the partitions of each selected group and topic.

@@ -46,7 +46,7 @@ pub async fn log_ranges<H: TransactionHost>(
 }
 
 /// Returns the offsets at `timestamp`, which is [`LATEST_TIMESTAMP`] or [`EARLIEST_TIMESTAMP`].
-pub(super) async fn list_offsets<H: TransactionHost>(
+async fn list_offsets<H: TransactionHost>(
     host: &Rc<H>,
     partitions: BTreeSet<TopicIdPartition>,
     timestamp: i64,
