@@ -12,6 +12,9 @@ use super::{Described, describe};
 use crate::api::call::Call;
 use crate::audit::{Change, clip};
 
+/// Computes the old and the new value from a resource's current configs.
+type OldAndNew<'a> = dyn Fn(ConfigResourceType, &BTreeMap<String, String>) -> (Value, Value) + 'a;
+
 fn type_name(wire: i8) -> &'static str {
     match ConfigResourceType::from_wire(wire) {
         Some(ConfigResourceType::Topic) => "topic",
@@ -74,7 +77,7 @@ fn current<'i>(
 fn change(
     image: &MetadataImage,
     (resource_type, name): (i8, &str),
-    values: &dyn Fn(ConfigResourceType, &BTreeMap<String, String>) -> (Value, Value),
+    values: &OldAndNew<'_>,
 ) -> Change {
     let kind = ConfigResourceType::from_wire(resource_type);
     let (old, new) = kind.map(|kind| values(kind, &current(image, kind, name))).unwrap_or_default();
