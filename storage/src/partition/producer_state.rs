@@ -126,6 +126,11 @@ pub struct ProducerEntry {
 }
 
 impl ProducerEntry {
+    /// The base sequence of the producer's next batch in this epoch.
+    pub(crate) fn next_sequence(&self) -> i32 {
+        self.batches.back().map_or(0, |last| add_sequence(last.last_sequence, 1))
+    }
+
     /// Creates an entry without transaction state from a producer's last batches.
     pub fn from_batches(
         producer_id: ProducerId,
@@ -275,10 +280,7 @@ impl ProducerStates {
         if !is_new_epoch && let Some(b) = entry.batches.iter().find(is_same) {
             return SequenceCheck::Duplicate(*b);
         }
-        let expected = match entry.batches.back() {
-            Some(last) if !is_new_epoch => add_sequence(last.last_sequence, 1),
-            _ => 0,
-        };
+        let expected = if is_new_epoch { 0 } else { entry.next_sequence() };
         match base_sequence == expected {
             true => SequenceCheck::Append,
             false => SequenceCheck::OutOfOrder { expected },

@@ -139,6 +139,18 @@ fn a_non_transactional_batch_during_a_transaction_is_rejected_and_a_duplicate_is
 }
 
 #[test]
+fn a_batch_with_the_sequence_of_an_ended_transaction_is_no_duplicate() {
+    let (_run, log) = open(&SimDisk::new(1), &replicated(small_log_config()));
+    let send = |sequence| produce(&log, data(7, 0, sequence, true), 2);
+    send(0).unwrap();
+    end_txn(&log, (7, 0), false, 0, TXN_V1).unwrap();
+    assert!(matches!(send(0), Err(AppendError::OutOfOrderSequence { expected: 2, .. })));
+    send(2).unwrap();
+    assert!(matches!(send(0), Err(AppendError::OutOfOrderSequence { expected: 4, .. })));
+    assert!(send(2).unwrap().duplicate);
+}
+
+#[test]
 fn in_transaction_version_2_duplicate_markers_are_ignored_and_late_ones_rejected() {
     let disk = SimDisk::new(1);
     let (_run, log) = open(&disk, &spec(0, &Rc::new(small_log_config())));

@@ -216,6 +216,19 @@ fn check_sequence(
             Err(AppendError::OutOfOrderSequence { producer_id, got: sequence, expected: 0 })
         }
         SequenceCheck::Append => Ok(None),
+        // A producer ends a transaction only after its retries, so this is a new batch. librdkafka reuses
+        // sequence numbers after an abort, and acknowledging the batch as a duplicate would lose it.
+        SequenceCheck::Duplicate(original)
+            if kind == BatchKind::Transactional
+                && let Some(producer) = state.producers.get(producer_id)
+                && producer.transaction_start.is_none_or(|start| original.last_offset < start) =>
+        {
+            Err(AppendError::OutOfOrderSequence {
+                producer_id,
+                got: sequence,
+                expected: producer.next_sequence(),
+            })
+        }
         SequenceCheck::Duplicate(original) => {
             let offsets = (original.first_offset(), original.last_offset);
             Ok(Some(duplicate_outcome(state, offsets, original.timestamp_ms)))
