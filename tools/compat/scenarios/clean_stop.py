@@ -3,9 +3,7 @@
 There is one pipeline for each client and group protocol, with the client's default timeouts. None may hang or need a new producer, and each
 output must equal the input. librdkafka is the most sensitive: send_offsets_to_transaction never returns if the group's cached coordinator
 disappears before it has responded with NOT_COORDINATOR (https://github.com/confluentinc/librdkafka/issues/5511).
-
-Known failure: librdkafka assumes that a batch rejected with NOT_LEADER_OR_FOLLOWER was not appended. If the application aborts before the
-retry, it reuses the batch's sequence numbers, and gets a fatal OUT_OF_ORDER_SEQUENCE_NUMBER from a new leader that has the batch.
+It also reuses the sequence numbers of a batch that failed with NOT_LEADER_OR_FOLLOWER, if the application aborts before the retry.
 """
 
 import argparse

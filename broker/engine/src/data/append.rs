@@ -137,7 +137,7 @@ pub(super) fn try_append<H: AppendHost>(
 ) -> impl Future<Output = Few<AppendResult>> + use<H> {
     let now_ms = host.wall_clock_ms();
     let mut results = Few::with_capacity(appends.len());
-    let mut pending = PendingAcks::new();
+    let mut pending = PendingAcks::following_leader_change();
     for (index, append) in appends.iter().enumerate() {
         if is_blocked(append.id) || deferred.iter().any(|earlier| earlier.append.id == append.id) {
             deferred.push(Deferred { index, append: append.clone() });

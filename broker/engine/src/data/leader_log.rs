@@ -14,9 +14,9 @@ use protocol::records::ValidatedBatch;
 use protocol::wire::Few;
 use storage::disk::Disk;
 use storage::journal::CommitSeq;
-use storage::{AppendContext, AppendOutcome, Offset, PartitionLog, StorageError};
+use storage::{AppendContext, AppendOutcome, LeaderEpoch, Offset, PartitionLog, StorageError};
 
-use crate::replication::{CommitOutcome, Host, HostedReplica, LeaderAppendError, replicas};
+use crate::replication::{CommitOutcome, Host, HostedReplica, LeaderAppendError, former_leader, replicas};
 
 /// A log that this broker leads.
 pub struct LeaderLog<D: Disk> {
@@ -136,11 +136,14 @@ pub(crate) struct PendingAcks<D: Disk> {
     /// The latest journal commit that must be durable locally.
     commit: Option<CommitSeq>,
     replicated: Few<ReplicatedAppend<D>>,
+    /// Whether an append succeeds if the next leader commits it.
+    follows_leader_change: bool,
 }
 
 /// An append that waits for the in-sync replicas.
 struct ReplicatedAppend<D: Disk> {
     index: usize,
+    epoch: LeaderEpoch,
     end: Offset,
     replica: Rc<HostedReplica<D>>,
     committed: LocalBoxFuture<'static, CommitOutcome>,
@@ -148,7 +151,12 @@ struct ReplicatedAppend<D: Disk> {
 
 impl<D: Disk> PendingAcks<D> {
     pub(crate) fn new() -> Self {
-        PendingAcks { commit: None, replicated: Few::new() }
+        PendingAcks { commit: None, replicated: Few::new(), follows_leader_change: false }
+    }
+
+    /// For the batches of producers; see [`former_leader`].
+    pub(crate) fn following_leader_change() -> Self {
+        PendingAcks { follows_leader_change: true, ..PendingAcks::new() }
     }
 
     /// Adds an append with its `index` in the request. Without `acks_all`, it only has to be durable locally.
@@ -156,9 +164,9 @@ impl<D: Disk> PendingAcks<D> {
         match appended.replica.filter(|_| acks_all) {
             None => self.commit = self.commit.max(Some(appended.outcome.commit)),
             Some(replica) => {
-                let end = appended.outcome.last_offset.next();
+                let (epoch, end) = (replica.leader_epoch(), appended.outcome.last_offset.next());
                 let committed = replica.committed(end).boxed_local();
-                self.replicated.push(ReplicatedAppend { index, end, replica, committed });
+                self.replicated.push(ReplicatedAppend { index, epoch, end, replica, committed });
             }
         }
     }
@@ -182,7 +190,13 @@ impl<D: Disk> PendingAcks<D> {
             }
             let Some((host, start)) = host else { return Ok(Few::new()) };
             let all_committed = join_all(self.replicated.iter_mut().map(|batch| &mut batch.committed));
-            let outcomes = host.timeout(timeout, all_committed).await;
+            let mut outcomes = host.timeout(timeout, all_committed).await;
+            if let Some(outcomes) = &mut outcomes
+                && self.follows_leader_change
+                && outcomes.contains(&CommitOutcome::NotLeader)
+            {
+                Box::pin(resolve_after_leader_change(&*host, &self.replicated, outcomes)).await;
+            }
             let elapsed_us = u64::try_from(start.elapsed().as_micros()).unwrap_or(u64::MAX);
             host.replicas().counters.replication_time_us.borrow_mut().record(elapsed_us);
             let mut failures = Few::new();
@@ -197,6 +211,22 @@ impl<D: Disk> PendingAcks<D> {
                 }
             }
             Ok(failures)
+        }
+    }
+}
+
+/// Corrects the outcomes of the appends that the next leader has committed.
+async fn resolve_after_leader_change<H: Host>(
+    host: &H,
+    appends: &[ReplicatedAppend<H::Disk>],
+    outcomes: &mut [CommitOutcome],
+) {
+    let deadline_ms = host.now_ms() + former_leader::OUTCOME_TIMEOUT_MS;
+    for (ReplicatedAppend { epoch, end, replica, .. }, outcome) in appends.iter().zip(outcomes) {
+        if *outcome == CommitOutcome::NotLeader
+            && former_leader::is_committed(host, replica, (*epoch, *end), deadline_ms).await
+        {
+            *outcome = CommitOutcome::Committed;
         }
     }
 }

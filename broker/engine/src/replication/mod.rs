@@ -5,7 +5,7 @@
 //! - [`replicas`]: a shard's replicas; delivers their inputs and applies their effects;
 //! - `hosted_replica`: one replica, with its log and waiters;
 //! - `outbox`: builds the frames for one follower; `frame_limit`: their maximum size;
-//! - `stale_leader`: detects leaders that can no longer commit;
+//! - `stale_leader`: detects leaders that can no longer commit; `former_leader`: resolves their last appends;
 //! - [`follower`]: applies a leader's messages to the log; `former_log`: the log saved while a partition is
 //!   copied again;
 //! - [`log_start`]: replicates the log start offset; `release`: delays that for tiered logs until their
@@ -31,6 +31,7 @@
 
 pub mod event;
 pub mod follower;
+pub(crate) mod former_leader;
 mod former_log;
 mod frame_limit;
 pub(crate) mod host;

@@ -1,4 +1,4 @@
-//! Tests of appends that wait for capacity in the store, or for the retry of an earlier batch.
+//! Tests of appends that wait for capacity in the store, for the retry of an earlier batch, or for a new leader.
 
 use broker_runtime::placement::ShardId;
 use protocol::compression::Compression;
@@ -117,5 +117,33 @@ fn pipelined_batches_that_exceed_a_journal_file_need_no_retry_and_keep_their_ord
         let results = pipelined.into_iter().flat_map(|results| results.now_or_never().unwrap());
         let offsets: Vec<_> = results.map(|result| result.unwrap().base_offset).collect();
         assert_eq!(offsets, [0, 1, 2, 3, 4, 5, 6], "{compression:?}");
+    }
+}
+
+#[test]
+fn a_former_leader_acknowledges_a_batch_exactly_if_its_successor_has_it() {
+    for is_replicated in [true, false] {
+        let mut cluster = Cluster::new(4, "1");
+        cluster.settle();
+        let (host, id) = (Rc::clone(&cluster.nodes[0].process.as_ref().unwrap().host), cluster.id(0));
+        let records = batch(7, 0, 10).into();
+        let append = PartitionAppend { id, leader_epoch: LeaderEpoch(0), records, validation: None };
+        let options = AppendOptions::replicated(Duration::from_secs(30));
+        let mut results = append_now(&host, &[append], options).boxed_local();
+        cluster.advance_time(1);
+        for follower in (1..3).filter(|_| is_replicated) {
+            cluster.transfer_frame(0, follower, false);
+        }
+        let epoch = cluster.image.broker(BrokerId(0)).unwrap().broker_epoch;
+        let fenced = fence_broker(cluster.view(), BrokerId(0), epoch).unwrap();
+        cluster.replay(fenced.records);
+        cluster.publish();
+        assert!((&mut results).now_or_never().is_none(), "the outcome is not known yet");
+
+        cluster.settle();
+        let results = results.now_or_never().unwrap();
+        let result = results[0].as_ref().map(|success| success.base_offset).map_err(|failure| failure.code);
+        assert_eq!(result, if is_replicated { Ok(0) } else { Err(ErrorCode::NOT_LEADER_OR_FOLLOWER) });
+        assert_eq!(cluster.content(cluster.leader(0).unwrap(), 0).is_empty(), !is_replicated);
     }
 }
