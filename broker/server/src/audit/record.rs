@@ -66,6 +66,11 @@ impl Change {
         Change { resource_type, resource: clip(resource), old: encode(old), new: encode(new) }
     }
 
+    /// The bytes of the name and both values.
+    pub(crate) fn size(&self) -> usize {
+        self.resource.len() + self.old.len() + self.new.len()
+    }
+
     /// Replaces the old value.
     pub fn set_old(&mut self, old: &Value) {
         self.old = encode(old);

@@ -66,6 +66,15 @@ pub(crate) async fn run(shard: Rc<Shard>) {
     }
 }
 
+/// Warns if the cluster has the topic, but this node does not write to it.
+pub(crate) fn warn_if_bypassed(shard: &Shard) {
+    if !shard.config().audit_topic_enable
+        && shard.image().topic(AUDIT_TOPIC).is_some_and(|topic| topic.is_audit_log())
+    {
+        broker_log::warn!("the audit topic misses this node's records: set audit_topic_enable=true");
+    }
+}
+
 /// Waits for the queue to drain, for at most [`FLUSH_TIMEOUT`]. Returns the number of remaining records.
 pub(crate) async fn flush() -> usize {
     let drained = async {

@@ -3,10 +3,13 @@
 use std::io::Write;
 
 use coord::names::AUDIT_TOPIC;
+use protocol::frame::encode_request;
+use protocol::messages::*;
 use protocol::zookeeper::{self, Acl};
 use serde_json::{Value, json};
 
 use super::deployment::{Deployment, Node};
+use crate::client::Client;
 use crate::harness::brokerctl::{brokerctl, try_brokerctl};
 use crate::harness::cluster::RunningCluster;
 use crate::harness::http::{TOKEN, delete, get, http, post};
@@ -181,6 +184,50 @@ fn no_client_can_create_forge_or_shorten_the_audit_topic() {
             && outcomes.iter().all(|outcome| *outcome == "denied" || *outcome == "failed"),
         "{records:?}"
     );
+}
+
+#[test]
+fn requests_without_partitions_and_commits_of_applications_have_no_record() {
+    fn send<'a>(broker: &RunningBroker, client_id: &str, request: &impl protocol::Request<'a>, version: i16) {
+        let frame = encode_request(1, Some(client_id), request, version).expect("encodable").concat();
+        Client::new(broker).call_raw(&frame).expect("a response");
+    }
+    let broker =
+        start(&["--set=authorizer_class_name=org.apache.kafka.metadata.authorizer.StandardAuthorizer"]);
+    send(&broker, "x", &DeleteRecordsRequest { topics: vec![Default::default()], ..Default::default() }, 1);
+    let mut moves = AlterReplicaLogDirsRequest { dirs: vec![Default::default()], ..Default::default() };
+    moves.dirs[0].topics.push(Default::default());
+    send(&broker, "x", &moves, 1);
+    let mut markers = WriteTxnMarkersRequest { markers: vec![Default::default()], ..Default::default() };
+    markers.markers[0].topics.push(Default::default());
+    send(&broker, "x", &markers, 1);
+    let mut commit = OffsetCommitRequest {
+        group_id: "admin".into(),
+        generation_id_or_member_epoch: -1,
+        topics: vec![Default::default()],
+        ..Default::default()
+    };
+    send(&broker, "adminclient-1", &commit, 7);
+    commit.topics[0].partitions.push(Default::default());
+    send(&broker, "consumer-admin-1", &commit, 7);
+    send(&broker, "adminclient-1", &commit, 7);
+    wait_until_written(&broker);
+    let (_, dir) = broker.terminate_keeping_data();
+    let records = read(&RunningBroker::start_in(dir, &["--set", ENABLE_TOPIC]));
+    assert_eq!(Vec::from_iter(records.iter().map(|record| &record["outcome"])), ["denied"], "{records:?}");
+}
+
+#[test]
+fn a_node_that_bypasses_the_audit_topic_warns() {
+    let broker = start(&[]);
+    brokerctl(&broker, "topic create t", "");
+    wait_until_written(&broker);
+    let (_, dir) = broker.terminate_keeping_data();
+    let log = tempfile::NamedTempFile::new().expect("a file");
+    let mut broker = RunningBroker::launch_logging(dir.path(), &[], log.path());
+    broker.wait_until_ready();
+    brokerctl(&broker, "topic create u", "");
+    wait_until(|| std::fs::read_to_string(log.path()).expect("text").contains("set audit_topic_enable=true"));
 }
 
 #[test]

@@ -14,11 +14,14 @@ const GROUP: &str = "group";
 const OFFSET_FETCH_VERSION: i16 = 7;
 
 /// Admin tools reset offsets, remove members and fence producers with the requests that applications send all
-/// the time. Only the client id tells them apart.
+/// the time. Only the client id tells them apart. Java's default ids for applications contain the group id or
+/// the transactional id.
 pub(super) fn is_application_request(call: &Call) -> bool {
     matches!(call.key, ApiKey::OffsetCommit | ApiKey::LeaveGroup | ApiKey::InitProducerId) && {
         let client_id = call.client_id();
-        !(client_id.contains("admin") || client_id == "brokerctl" || client_id == "console")
+        client_id.starts_with("consumer-")
+            || client_id.starts_with("producer-")
+            || !(client_id.contains("admin") || client_id == "brokerctl" || client_id == "console")
     }
 }
 
@@ -64,8 +67,8 @@ fn describe_offsets(
 
 pub(super) fn reset_offsets(call: &Call, image: &MetadataImage) -> Described {
     let request: messages::OffsetCommitRequest<'_> = call.decode()?;
-    // The commit of a member.
-    if request.generation_id_or_member_epoch >= 0 {
+    let is_from_member = request.generation_id_or_member_epoch >= 0;
+    if is_from_member || request.topics.iter().all(|topic| topic.partitions.is_empty()) {
         return Ok(None);
     }
     let offsets = request.topics.iter().flat_map(|topic| {

@@ -33,6 +33,8 @@ use crate::audit::{Actor, Change, Outcome, Pending, clip, is_node};
 
 /// The limit on the resources of one request. A larger one is refused rather than audited in part.
 const CHANGES_MAX: usize = 100_000;
+/// The limit on their names and values. Old values can be much larger than the request.
+const CHANGES_BYTES_MAX: usize = 64 << 20;
 
 type ResponseReader = fn(frame: &[u8], version: i16, &mut Results);
 /// `None` if the request changes nothing.
@@ -48,10 +50,16 @@ struct Description {
 }
 
 fn describe(changes: impl IntoIterator<Item = Change>, read: ResponseReader) -> Described {
-    let changes: Vec<Change> = changes.into_iter().take(CHANGES_MAX + 1).collect();
-    if changes.len() > CHANGES_MAX {
-        return Err(FatalRequestError::new(format!("the request changes more than {CHANGES_MAX} resources")));
-    }
+    let mut bytes = 0;
+    let admit = |(position, change): (usize, Change)| {
+        bytes += change.size();
+        (position < CHANGES_MAX && bytes <= CHANGES_BYTES_MAX).then_some(change)
+    };
+    let changes = changes.into_iter().enumerate().map(admit).collect::<Option<_>>().ok_or_else(|| {
+        FatalRequestError::new(format!(
+            "the request changes more than {CHANGES_MAX} resources or {CHANGES_BYTES_MAX} bytes of values"
+        ))
+    })?;
     Ok(Some(Description { changes, read, offset_query: None }))
 }
 
@@ -60,7 +68,7 @@ fn describe(changes: impl IntoIterator<Item = Change>, read: ResponseReader) -> 
 struct Results {
     /// The top-level error code.
     whole: Option<i16>,
-    /// The error codes by resource type and name.
+    /// The distinct error codes by resource type and name. They are scanned each time a request repeats the name.
     by_name: HashMap<(&'static str, String), Vec<i16>>,
     /// The error codes of the parts of a request's only resource.
     only: Vec<i16>,
@@ -75,7 +83,12 @@ struct Results {
 
 impl Results {
     fn add(&mut self, resource_type: &'static str, name: &str, codes: impl IntoIterator<Item = i16>) {
-        self.by_name.entry((resource_type, clip(name))).or_default().extend(codes);
+        let known = self.by_name.entry((resource_type, clip(name))).or_default();
+        for code in codes {
+            if !known.contains(&code) {
+                known.push(code);
+            }
+        }
     }
 
     fn outcome(&self, position: usize, change: &Change) -> Outcome {
@@ -111,6 +124,7 @@ impl AuditedRequest {
             return Ok(None);
         }
         Ok(describer(call, &call.shard.image())?.map(|Description { changes, read, offset_query }| {
+            crate::audit::topic::warn_if_bypassed(&call.shard);
             let pending =
                 Pending::new(Actor::new(&call.session, &call.client_id()), call.key.name(), changes);
             AuditedRequest { pending, version: call.version, read, offset_query }
@@ -187,6 +201,23 @@ fn describer(key: ApiKey) -> Option<Describer> {
 mod tests {
     use super::*;
     use crate::api::table::SUPPORTED_APIS;
+
+    #[test]
+    fn a_repeated_name_keeps_only_its_distinct_error_codes() {
+        let mut results = Results::default();
+        (0..100).for_each(|_| results.add("topic", "t", [29, 0, 29]));
+        assert_eq!(results.by_name[&("topic", "t".to_owned())], [29, 0]);
+    }
+
+    #[test]
+    fn the_number_and_the_size_of_changes_are_limited() {
+        let is_accepted = |value_bytes: usize, count: usize| {
+            let change = Change::new("topic", "t", &"x".repeat(value_bytes).into(), &Value::Null);
+            describe(std::iter::repeat_n(change, count), |_, _, _| {}).is_ok()
+        };
+        assert!(is_accepted(100, CHANGES_MAX) && !is_accepted(100, CHANGES_MAX + 1));
+        assert!(!is_accepted(30_000, CHANGES_BYTES_MAX / 30_000 + 1));
+    }
 
     #[test]
     fn every_api_is_audited_or_declared_as_not_administrative() {

@@ -1,4 +1,7 @@
 //! Changes of topics and their partitions. A request has one record per topic.
+//!
+//! A topic without partitions has no record where errors are reported per partition. Its outcome would be
+//! unknown even for a client without permissions, and such records are not rate-limited.
 
 use coord::config::ConfigResourceType;
 use coord::metadata::{MetadataImage, PartitionImage, TopicImage};
@@ -100,7 +103,7 @@ pub(super) fn create_partitions(call: &Call, image: &MetadataImage) -> Described
 
 pub(super) fn delete_records(call: &Call, _: &MetadataImage) -> Described {
     let request: messages::DeleteRecordsRequest<'_> = call.decode()?;
-    let changes = request.topics.iter().map(|topic| {
+    let changes = request.topics.iter().filter(|topic| !topic.partitions.is_empty()).map(|topic| {
         let offsets =
             by_partition(topic.partitions.iter().map(|row| (row.partition_index, row.offset.into())));
         Change::new(TOPIC, &topic.name, &Value::Null, &json!({ "start_offsets": offsets }))
@@ -161,7 +164,7 @@ pub(super) fn reassign(call: &Call, image: &MetadataImage) -> Described {
 pub(super) fn move_replicas(call: &Call, _: &MetadataImage) -> Described {
     let request: messages::AlterReplicaLogDirsRequest<'_> = call.decode()?;
     let changes = request.dirs.iter().flat_map(|dir| {
-        dir.topics.iter().map(move |topic| {
+        dir.topics.iter().filter(|topic| !topic.partitions.is_empty()).map(move |topic| {
             let new = json!({ "log_dir": crate::audit::clip(&dir.path), "partitions": topic.partitions });
             Change::new(TOPIC, &topic.name, &Value::Null, &new)
         })
@@ -177,7 +180,7 @@ pub(super) fn move_replicas(call: &Call, _: &MetadataImage) -> Described {
 pub(super) fn write_markers(call: &Call, _: &MetadataImage) -> Described {
     let request: messages::WriteTxnMarkersRequest<'_> = call.decode()?;
     let changes = request.markers.iter().flat_map(|marker| {
-        marker.topics.iter().map(move |topic| {
+        marker.topics.iter().filter(|topic| !topic.partition_indexes.is_empty()).map(move |topic| {
             let new = json!({
                 "marker": if marker.transaction_result { "commit" } else { "abort" },
                 "producer_id": marker.producer_id,
