@@ -218,6 +218,17 @@ fn requests_without_partitions_and_commits_of_applications_have_no_record() {
 }
 
 #[test]
+fn a_request_with_too_many_offsets_closes_the_connection() {
+    let broker = start(&[]);
+    for (count, is_served) in [(1, true), (100_001, false)] {
+        let mut request = OffsetDeleteRequest { topics: vec![Default::default()], ..Default::default() };
+        request.topics[0].partitions = std::iter::repeat_n(Default::default(), count).collect();
+        let frame = encode_request(1, None, &request, 0).expect("encodable").concat();
+        assert_eq!(Client::new(&broker).call_raw(&frame).is_some(), is_served);
+    }
+}
+
+#[test]
 fn a_node_that_bypasses_the_audit_topic_warns() {
     let broker = start(&[]);
     brokerctl(&broker, "topic create t", "");

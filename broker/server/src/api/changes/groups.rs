@@ -6,8 +6,8 @@ use protocol::messages::offset_fetch::OffsetFetchRequestTopic;
 use protocol::{ApiKey, messages};
 use serde_json::{Value, json};
 
-use super::{Described, Description, describe};
-use crate::api::call::Call;
+use super::{CHANGES_MAX, Described, Description, describe};
+use crate::api::call::{Call, FatalRequestError};
 use crate::audit::{Change, clip};
 
 const GROUP: &str = "group";
@@ -25,8 +25,19 @@ pub(super) fn is_application_request(call: &Call) -> bool {
     }
 }
 
+type Offset<'a> = (&'a str, i32, Option<i64>);
+
+/// Limits the offsets of a request: a record repeats the topic's name for each of them.
+fn limited<'a>(offsets: impl Iterator<Item = Offset<'a>>) -> Result<Vec<Offset<'a>>, FatalRequestError> {
+    let offsets: Vec<_> = offsets.take(CHANGES_MAX + 1).collect();
+    if offsets.len() > CHANGES_MAX {
+        return Err(FatalRequestError::new(format!("the request changes more than {CHANGES_MAX} offsets")));
+    }
+    Ok(offsets)
+}
+
 /// An object with the keys `TOPIC-PARTITION`.
-fn by_partition<'a>(offsets: impl Iterator<Item = (&'a str, i32, Option<i64>)>) -> Value {
+fn by_partition<'a>(offsets: impl Iterator<Item = Offset<'a>>) -> Value {
     offsets.map(|(topic, partition, offset)| (format!("{topic:.249}-{partition}"), offset)).collect()
 }
 
@@ -43,11 +54,7 @@ pub(super) fn committed_offsets(frame: &[u8]) -> Value {
     }
 }
 
-fn describe_offsets(
-    group: &str,
-    offsets: &[(&str, i32, Option<i64>)],
-    read: super::ResponseReader,
-) -> Described {
+fn describe_offsets(group: &str, offsets: &[Offset<'_>], read: super::ResponseReader) -> Described {
     let topics = offsets.chunk_by(|a, b| a.0 == b.0).map(|rows| OffsetFetchRequestTopic {
         name: rows[0].0.into(),
         partition_indexes: rows.iter().map(|row| row.1).collect(),
@@ -79,7 +86,7 @@ pub(super) fn reset_offsets(call: &Call, image: &MetadataImage) -> Described {
         results.only =
             response.topics.iter().flat_map(|topic| &topic.partitions).map(|row| row.error_code).collect();
     });
-    describe_offsets(&request.group_id, &offsets.collect::<Vec<_>>(), read)
+    describe_offsets(&request.group_id, &limited(offsets)?, read)
 }
 
 pub(super) fn delete_offsets(call: &Call, _: &MetadataImage) -> Described {
@@ -93,7 +100,7 @@ pub(super) fn delete_offsets(call: &Call, _: &MetadataImage) -> Described {
         results.only =
             response.topics.iter().flat_map(|topic| &topic.partitions).map(|row| row.error_code).collect();
     });
-    describe_offsets(&request.group_id, &offsets.collect::<Vec<_>>(), read)
+    describe_offsets(&request.group_id, &limited(offsets)?, read)
 }
 
 pub(super) fn delete(call: &Call, _: &MetadataImage) -> Described {
@@ -108,9 +115,10 @@ pub(super) fn delete(call: &Call, _: &MetadataImage) -> Described {
 
 pub(super) fn reset_share_offsets(call: &Call, _: &MetadataImage) -> Described {
     let request: messages::AlterShareGroupOffsetsRequest<'_> = call.decode()?;
-    let new = by_partition(request.topics.iter().flat_map(|topic| {
+    let offsets = limited(request.topics.iter().flat_map(|topic| {
         topic.partitions.iter().map(|row| (&*topic.topic_name, row.partition_index, Some(row.start_offset)))
-    }));
+    }))?;
+    let new = by_partition(offsets.into_iter());
     let read = reader!(AlterShareGroupOffsetsResponse, |response, results| {
         results.whole = Some(response.error_code);
         results.only =

@@ -131,8 +131,8 @@ pub(super) fn elect_leaders(call: &Call, image: &MetadataImage) -> Described {
         return describe([Change::new("cluster", "", &Value::Null, &json!({ "election": election }))], read);
     };
     let changes = topics.iter().map(|topic| {
-        let leader = |index: i32| partition(image, &topic.topic, index).map(|state| state.leader.0);
-        let leaders = by_partition(topic.partitions.iter().map(|index| (*index, leader(*index).into())));
+        let leader = |index: &i32| Some((*index, partition(image, &topic.topic, *index)?.leader.0.into()));
+        let leaders = by_partition(topic.partitions.iter().filter_map(leader));
         let new = json!({ "election": election, "partitions": topic.partitions });
         Change::new(TOPIC, &topic.topic, &json!({ "leaders": leaders }), &new)
     });
