@@ -14,7 +14,7 @@ const TEN_YEARS_MS: i64 = 10 * 365 * 86_400_000;
 /// The minimum number of heartbeats in a session, once the interval had to be replaced.
 const HEARTBEATS_PER_SESSION: u32 = 4;
 
-/// The setting, the values that only Kafka 4.4 accepts, and their replacement.
+/// The setting, the values that only Kafka 3.9 or 4.4 accepts, and their replacement.
 const REPLACEMENTS: &[(&str, RangeInclusive<i64>, i64)] = &[
     ("broker_heartbeat_interval_ms", INT_MIN..=0, 500),
     ("broker_session_timeout_ms", INT_MIN..=1, 3_000),
@@ -30,11 +30,13 @@ const REPLACEMENTS: &[(&str, RangeInclusive<i64>, i64)] = &[
     ("group_max_session_timeout_ms", INT_MIN..=0, 1),
     ("group_min_session_timeout_ms", INT_MIN..=0, 1),
     ("leader_imbalance_check_interval_seconds", UNSIGNED_INT_MAX + 1..=i64::MAX, UNSIGNED_INT_MAX),
+    ("log_cleaner_dedupe_buffer_size", i64::MIN..=MIB - 1, MIB),
     ("log_cleaner_io_buffer_size", 0..=4_095, 4_096),
     ("log_flush_interval_ms", i64::MIN..=-1, 0),
     ("log_flush_scheduler_interval_ms", i64::MIN..=-1, 0),
     // In Kafka, every negative value means unlimited retention.
     ("log_retention_ms", i64::MIN..=-2, -1),
+    ("log_segment_bytes", 14..=MIB - 1, MIB),
     ("offset_metadata_max_bytes", INT_MIN..=-1, 0),
     ("offsets_topic_segment_bytes", 1..=MIB - 1, MIB),
     ("remote_list_offsets_request_timeout_ms", UNSIGNED_INT_MAX + 1..=i64::MAX, i32::MAX as i64),
@@ -75,8 +77,15 @@ impl KafkaTranslation {
         self.value(name).is_some()
     }
 
-    /// Resolves conflicts between two settings that Kafka does not compare.
+    /// Replaces the values that involve a second setting.
     pub(super) fn finalize_ranges(&mut self, config: &mut Config) {
+        if config.log_cleaner_threads == 0 && self.has_setting("log_cleaner_threads") {
+            // Kafka compacts nothing without a thread, so one thread would remove records that it keeps.
+            (config.log_cleaner_threads, config.log_cleaner_enable) = (1, false);
+            self.warn_once(
+                "log.cleaner.threads = 0 is not supported; using log.cleaner.enable = false".to_owned(),
+            );
+        }
         let (heartbeat_ms, session_ms) =
             (config.broker_heartbeat_interval_ms, config.broker_session_timeout_ms);
         if heartbeat_ms >= session_ms

@@ -1,4 +1,4 @@
-//! Tests of values at the limits of Kafka's ranges. Kafka 4.4's `KafkaConfig` accepts the replaced values.
+//! Tests of values at the limits of Kafka's ranges. Kafka 3.9 or 4.4 accepts the replaced values.
 
 use super::*;
 
@@ -18,11 +18,13 @@ fn a_value_that_only_kafka_accepts_is_replaced_with_a_warning() {
         ("group.max.session.timeout.ms", "0", "6000"),
         ("group.min.session.timeout.ms", "0", "1"),
         ("leader.imbalance.check.interval.seconds", "9223372036854775807", "4294967295"),
+        ("log.cleaner.dedupe.buffer.size", "524288", "1048576"),
         ("log.cleaner.io.buffer.size", "0", "4096"),
         ("log.cleaner.io.max.bytes.per.second", "0.5", "1"),
         ("log.flush.interval.ms", "-1", "0"),
         ("log.flush.scheduler.interval.ms", "-1", "0"),
         ("log.retention.ms", "-2", "-1"),
+        ("log.segment.bytes", "1024", "1048576"),
         ("offset.metadata.max.bytes", "-1", "0"),
         ("offsets.topic.segment.bytes", "1", "1048576"),
         ("remote.list.offsets.request.timeout.ms", "9223372036854775807", "2147483647"),
@@ -41,6 +43,20 @@ fn a_value_that_only_kafka_accepts_is_replaced_with_a_warning() {
         assert!(warning.contains(name) && warning.ends_with(&format!("using {used}")), "{warning}");
         assert_eq!(notes(&expected), "", "{name}");
     }
+}
+
+#[test]
+fn no_cleaner_threads_disable_compaction() {
+    let loaded = from_file("log.cleaner.threads=0").unwrap();
+    assert!(!loaded.merged.config.log_cleaner_enable);
+    assert!(notes(&loaded).ends_with("using log.cleaner.enable = false"));
+}
+
+#[test]
+fn built_in_assignors_can_be_named_by_their_classes() {
+    let package = "org.apache.kafka.coordinator.group.assignor";
+    let file = format!("group.consumer.assignors={package}.RangeAssignor, {package}.UniformAssignor");
+    assert_eq!(from_file(&file).unwrap().merged.config.group_consumer_assignors.0, ["range", "uniform"]);
 }
 
 #[test]
