@@ -292,6 +292,7 @@ fn a_queue_that_cannot_write_its_dead_letters_is_reported_as_blocked() {
     });
     let error = try_brokerctl(&broker, "cluster --check", "").unwrap_err();
     assert!(error.1.contains("topic dlq.jobs does not exist"), "{error:?}");
+    assert!(case.run("cluster --wait 5").contains("topic dlq.jobs does not exist"));
     assert_eq!(get(&broker, "/v1/cluster")["problems"][0]["kind"], "queue_blocked");
     assert_eq!(get(&broker, "/v1/group?id=jobs")["blocked"], json(&broker, "group describe jobs")["blocked"]);
     assert_eq!(get(&broker, "/v1/group?id=other")["blocked"], json!([]));

@@ -25,6 +25,7 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use clap::{Args, Subcommand};
+use coord::health::ProblemKind;
 use coord::metadata::decide::FORMAT_VERSION;
 use protocol::error::ErrorCode;
 use protocol::uuid_text;
@@ -45,8 +46,9 @@ A partition is listed if it is offline, under-replicated or being reassigned. LA
 behind the leader. The leader of the metadata quorum is the active controller; observers replicate the metadata log but do not vote.
 
 --check and --wait exit with code 1 if the quorum has no leader, a broker or voter is down, the quorum has two voters and an observer, \
-a partition is offline or under-replicated, a replica is damaged, a node has metadata that the quorum has lost, a broker has stray partitions, a broker rejects produce requests, tiered storage is failing, a queue is blocked, or a partition of __consumer_offsets has no working group coordinator. \
-They need Describe on all topics, and Describe and DescribeConfigs on the cluster.";
+a partition is offline or under-replicated, a replica is damaged, a node has metadata that the quorum has lost, a broker has stray partitions, a broker rejects produce requests, tiered storage is failing, or a partition of __consumer_offsets has no working group coordinator. \
+--check also fails for a blocked queue. \
+Both need Describe on all topics, and Describe and DescribeConfigs on the cluster.";
 
 /// The interval between health checks with `--wait`.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -155,13 +157,21 @@ fn show(args: &ClusterArgs, global: &GlobalArgs, out: &mut dyn Write) -> Result<
         false => cluster.write(out),
     }
     .map_err(CtlError::stdout)?;
-    let problems = cluster.problems();
+    let problems = failures(args, &cluster);
     match args.check || args.wait.is_some() {
         true if !problems.is_empty() => {
             Err(CtlError::Rejected(format!("the cluster is unhealthy: {}", problems.join("; "))))
         }
         _ => Ok(()),
     }
+}
+
+/// The problems that fail the command. A blocked queue fails only `--check`: one application's configs must
+/// not stop a rolling restart.
+fn failures(args: &ClusterArgs, cluster: &Cluster) -> Vec<String> {
+    let mut problems = cluster.observation().problems();
+    problems.retain(|problem| args.check || problem.kind != ProblemKind::QueueBlocked);
+    problems.into_iter().map(|problem| problem.text).collect()
 }
 
 /// Describes the cluster once or, with `--wait`, until it is healthy or the deadline passes.
@@ -180,7 +190,7 @@ fn wait_until_healthy(args: &ClusterArgs, global: &GlobalArgs) -> Result<Cluster
         let result = describe(args, attempt.client()?, quorum_args.client()?);
         let is_settled = match &result {
             Ok(cluster) => {
-                cluster.problems().is_empty() || cluster.broker_problems.authorization_error.is_some()
+                failures(args, cluster).is_empty() || cluster.broker_problems.authorization_error.is_some()
             }
             Err(error) => !error.is_retriable(),
         };
