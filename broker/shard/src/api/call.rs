@@ -159,10 +159,14 @@ impl Call {
         }
     }
 
+    /// A decoder at the start of the request body.
+    pub fn decoder(&self) -> Decoder<'_> {
+        Decoder::new(&self.frame[self.body_offset..])
+    }
+
     /// Decodes the request body, borrowing from the frame. Trailing bytes are ignored, as in Kafka.
     pub fn decode<'a, M: Request<'a>>(&'a self) -> Result<M, FatalRequestError> {
-        let mut body = Decoder::new(&self.frame[self.body_offset..]);
-        M::decode(&mut body, self.version)
+        M::decode(&mut self.decoder(), self.version)
             .map_err(|error| FatalRequestError::malformed(self.key.name(), error))
     }
 

@@ -187,7 +187,7 @@ fn no_client_can_create_forge_or_shorten_the_audit_topic() {
 }
 
 #[test]
-fn requests_without_partitions_and_commits_of_applications_have_no_record() {
+fn requests_without_partitions_and_repeated_commits_of_applications_have_no_record() {
     fn send<'a>(broker: &RunningBroker, client_id: &str, request: &impl protocol::Request<'a>, version: i16) {
         let frame = encode_request(1, Some(client_id), request, version).expect("encodable").concat();
         Client::new(broker).call_raw(&frame).expect("a response");
@@ -209,12 +209,26 @@ fn requests_without_partitions_and_commits_of_applications_have_no_record() {
     };
     send(&broker, "adminclient-1", &commit, 7);
     commit.topics[0].partitions.push(Default::default());
-    send(&broker, "consumer-admin-1", &commit, 7);
-    send(&broker, "adminclient-1", &commit, 7);
+    let mut connection = Client::new(&broker);
+    for (client_id, group, generation, version) in [
+        ("adminclient-1", "member", 1, 8),
+        ("rdkafka", "first", -1, 8),
+        ("consumer-admin-1", "first", -1, 7),
+        ("rdkafka", "second", -1, 0),
+        ("rdkafka", "second", -1, 2),
+        ("adminclient-1", "second", -1, 7),
+    ] {
+        (commit.group_id, commit.generation_id_or_member_epoch) = (group.into(), generation);
+        let frame = encode_request(1, Some(client_id), &commit, version).expect("encodable").concat();
+        connection.call_raw(&frame).expect("a response");
+    }
+    drop(connection);
     wait_until_written(&broker);
     let (_, dir) = broker.terminate_keeping_data();
     let records = read(&RunningBroker::start_in(dir, &["--set", ENABLE_TOPIC]));
-    assert_eq!(Vec::from_iter(records.iter().map(|record| &record["outcome"])), ["denied"], "{records:?}");
+    let groups = Vec::from_iter(records.iter().map(|record| &record["resource"]));
+    assert_eq!(groups, ["first", "second", "second"], "{records:?}");
+    assert!(records.iter().all(|record| record["outcome"] == "denied"), "{records:?}");
 }
 
 #[test]

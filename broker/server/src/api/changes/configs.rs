@@ -74,11 +74,7 @@ fn current<'i>(
 }
 
 /// The record of one resource. `values` returns the old and the new value from the current configs.
-fn change(
-    image: &MetadataImage,
-    (resource_type, name): (i8, &str),
-    values: &OldAndNew<'_>,
-) -> Change {
+fn change(image: &MetadataImage, (resource_type, name): (i8, &str), values: &OldAndNew<'_>) -> Change {
     let kind = ConfigResourceType::from_wire(resource_type);
     let (old, new) = kind.map(|kind| values(kind, &current(image, kind, name))).unwrap_or_default();
     Change::new(type_name(resource_type), name, &old, &new)

@@ -1,5 +1,7 @@
 //! Changes of groups and transactional ids. A request has one record per group.
 
+use std::borrow::Cow;
+
 use broker_engine::links::rpc::{client_request_frame, decode_response_frame};
 use coord::metadata::MetadataImage;
 use protocol::messages::offset_fetch::OffsetFetchRequestTopic;
@@ -14,15 +16,39 @@ const GROUP: &str = "group";
 const OFFSET_FETCH_VERSION: i16 = 7;
 
 /// Admin tools reset offsets, remove members and fence producers with the requests that applications send all
-/// the time. Only the client id tells them apart. Java's default ids for applications contain the group id or
-/// the transactional id.
+/// the time.
 pub(super) fn is_application_request(call: &Call) -> bool {
-    matches!(call.key, ApiKey::OffsetCommit | ApiKey::LeaveGroup | ApiKey::InitProducerId) && {
-        let client_id = call.client_id();
-        client_id.starts_with("consumer-")
-            || client_id.starts_with("producer-")
-            || !(client_id.contains("admin") || client_id == "brokerctl" || client_id == "console")
+    match call.key {
+        ApiKey::OffsetCommit => group_of_non_member(call)
+            .is_none_or(|group| !is_first_commit(call, &group) && !is_from_admin_tool(call)),
+        ApiKey::LeaveGroup | ApiKey::InitProducerId => !is_from_admin_tool(call),
+        _ => false,
     }
+}
+
+/// Java's default client ids for applications contain the group id or the transactional id.
+fn is_from_admin_tool(call: &Call) -> bool {
+    let client_id = call.client_id();
+    !(client_id.starts_with("consumer-") || client_id.starts_with("producer-"))
+        && (client_id.contains("admin") || client_id == "brokerctl" || client_id == "console")
+}
+
+/// The group of an OffsetCommit request that is not from a member. Decodes only the first two fields.
+fn group_of_non_member(call: &Call) -> Option<Cow<'_, str>> {
+    let mut body = call.decoder();
+    let group = body.string(call.key.is_flexible(call.version)).ok()?;
+    (call.version == 0 || body.int32().ok()? < 0).then_some(group)
+}
+
+/// Whether the connection's previous commit without membership, if any, was for another group.
+fn is_first_commit(call: &Call, group: &str) -> bool {
+    let Some(connection) = &call.connection else { return false };
+    let mut previous = connection.non_member_group.borrow_mut();
+    let is_first = previous.as_deref() != Some(group);
+    if is_first {
+        *previous = Some(group.into());
+    }
+    is_first
 }
 
 type Offset<'a> = (&'a str, i32, Option<i64>);
@@ -74,8 +100,7 @@ fn describe_offsets(group: &str, offsets: &[Offset<'_>], read: super::ResponseRe
 
 pub(super) fn reset_offsets(call: &Call, image: &MetadataImage) -> Described {
     let request: messages::OffsetCommitRequest<'_> = call.decode()?;
-    let is_from_member = request.generation_id_or_member_epoch >= 0;
-    if is_from_member || request.topics.iter().all(|topic| topic.partitions.is_empty()) {
+    if request.topics.iter().all(|topic| topic.partitions.is_empty()) {
         return Ok(None);
     }
     let offsets = request.topics.iter().flat_map(|topic| {
