@@ -52,7 +52,9 @@ integer_value!(i16: Short, i32: Int, i64: Long, u32: Int, u64: Long, usize: Long
 
 impl Value for f64 {
     fn read(text: &str) -> Result<Self, ValueError> {
-        let number = text.trim().replace('_', "").parse().ok();
+        // Java accepts a type suffix.
+        let text = text.trim();
+        let number = text.strip_suffix(['d', 'D', 'f', 'F']).unwrap_or(text).replace('_', "").parse().ok();
         number.filter(|number: &f64| number.is_finite()).ok_or_else(|| "a number".into())
     }
     fn to_toml(&self) -> String {
@@ -351,8 +353,9 @@ macro_rules! words_value {
 
         impl Value for $name {
             fn read(text: &str) -> Result<Self, ValueError> {
-                let words: Vec<String> = list_items(text).map(str::to_owned).collect();
                 let known: &[&str] = &$words;
+                let canonical = |word| known.iter().copied().find(|it| it.eq_ignore_ascii_case(word)).unwrap_or(word);
+                let words: Vec<String> = list_items(text).map(|word| canonical(word).to_owned()).collect();
                 let least: &[&str] = &$least;
                 let is_known = |word: &String| known.contains(&word.as_str());
                 let has = |word: &&str| words.iter().any(|given| given == word);

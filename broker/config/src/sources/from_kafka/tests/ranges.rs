@@ -60,6 +60,15 @@ fn built_in_assignors_can_be_named_by_their_classes() {
 }
 
 #[test]
+fn type_suffixes_and_mixed_case_are_accepted() {
+    let file =
+        "log.cleaner.min.cleanable.ratio=0.25d\ngroup.coordinator.rebalance.protocols=Classic,CONSUMER";
+    let config = from_file(file).unwrap().merged.config;
+    assert_eq!(config.log_cleaner_min_cleanable_ratio, 0.25);
+    assert_eq!(config.group_coordinator_rebalance_protocols.0, ["classic", "consumer"]);
+}
+
+#[test]
 fn a_value_that_kafka_rejects_is_an_error() {
     for line in
         ["socket.request.max.bytes=0", "offsets.topic.segment.bytes=0", "connections.max.idle.ms=never"]
