@@ -1,5 +1,6 @@
 //! The broker process.
 
+use std::io::{self, Write};
 use std::process::ExitCode;
 
 use broker::process::ports::PortTable;
@@ -53,6 +54,16 @@ fn restrict_umask() {
     unsafe { libc::umask(libc::umask(OTHERS) | OTHERS) };
 }
 
+/// Writes to standard output. A reader that has exited, such as `head`, is no error.
+fn print(text: &str) -> Result<(), Error> {
+    match io::stdout().write_all(text.as_bytes()) {
+        Err(error) if error.kind() != io::ErrorKind::BrokenPipe => {
+            Err(Error::system("cannot write to standard output", error))
+        }
+        _ => Ok(()),
+    }
+}
+
 fn run(flags: &Flags) -> Result<(), Error> {
     if flags.schema_worker {
         return broker_http::run_schema_worker()
@@ -62,8 +73,7 @@ fn run(flags: &Flags) -> Result<(), Error> {
     if flags.print_config {
         let mut loaded = read(file, std::env::vars_os(), &overrides)?;
         loaded.merged.config.hide_misplaced_secrets();
-        print!("{}", example::render(&loaded));
-        return Ok(());
+        return print(&example::render(&loaded));
     }
     let mut loaded = read_all(file, std::env::vars_os(), &overrides)?;
     let mut warnings = Vec::from_iter(loaded.data_dir_warning.take());
@@ -98,11 +108,11 @@ fn run(flags: &Flags) -> Result<(), Error> {
     }
     if flags.check {
         problems.record(logging::check_filter(&config.log_filter));
-        notes.iter().for_each(|note| println!("{note}"));
-        Preflight::check(&planned, problems)?.iter().for_each(|warning| println!("{warning}"));
-        print!("{}", PortTable::planned(&planned.config));
-        println!("The configuration is valid.");
-        return Ok(());
+        notes.iter().try_for_each(|note| print(&format!("{note}\n")))?;
+        Preflight::check(&planned, problems)?
+            .iter()
+            .try_for_each(|warning| print(&format!("{warning}\n")))?;
+        return print(&format!("{}The configuration is valid.\n", PortTable::planned(&planned.config)));
     }
     problems.record(logging::start(&config.log_filter, config.log_format == LogFormat::Json));
     notes.iter().for_each(|note| broker_log::warn!("{note}"));

@@ -468,3 +468,12 @@ fn two_spellings_of_one_value_do_not_conflict() {
     }
     variables("KAFKA_SUPER_USERS=User:a KAFKA_CFG_SUPER_USERS=User:A").assert_rejected("it conflicts with");
 }
+
+#[test]
+fn printing_to_a_closed_pipe_is_no_error() {
+    let (reader, writer) = std::io::pipe().expect("a pipe");
+    drop(reader);
+    let mut command = std::process::Command::new(env!("CARGO_BIN_EXE_broker"));
+    let output = command.arg("--print-config").stdout(writer).output().expect("the broker runs");
+    assert!(output.status.success(), "{output:?}");
+}
