@@ -164,7 +164,10 @@ impl<D: Disk> PendingAcks<D> {
         match appended.replica.filter(|_| acks_all) {
             None => self.commit = self.commit.max(Some(appended.outcome.commit)),
             Some(replica) => {
-                let (epoch, end) = (replica.leader_epoch(), appended.outcome.last_offset.next());
+                let AppendOutcome { last_offset, duplicate, .. } = appended.outcome;
+                let original_epoch = duplicate.then(|| replica.log.epoch_of_record(last_offset)).flatten();
+                let epoch = original_epoch.unwrap_or_else(|| replica.leader_epoch());
+                let end = last_offset.next();
                 let committed = replica.committed(end).boxed_local();
                 self.replicated.push(ReplicatedAppend { index, epoch, end, replica, committed });
             }

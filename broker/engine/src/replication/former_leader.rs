@@ -15,8 +15,8 @@ use super::{Host, HostedReplica};
 pub(crate) const OUTCOME_TIMEOUT_MS: i64 = 500;
 const CHECK_INTERVAL: Duration = Duration::from_millis(5);
 
-/// Waits until the records below `end`, which `hosted` appended as the leader of `epoch`, are committed or
-/// truncated. Returns false unless they are known to be committed by `deadline_ms`.
+/// Waits until the record before `end`, which has the leader epoch `epoch`, is committed or truncated. Returns
+/// false unless it is known to be committed by `deadline_ms`.
 pub(crate) async fn is_committed<H: Host>(
     host: &H,
     hosted: &Rc<HostedReplica<H::Disk>>,
