@@ -215,6 +215,7 @@ fn requests_without_partitions_and_repeated_commits_of_applications_have_no_reco
         ("rdkafka", "first", -1, 8),
         ("consumer-admin-1", "first", -1, 7),
         ("rdkafka", "second", -1, 0),
+        ("rdkafka", "first", -1, 2),
         ("rdkafka", "second", -1, 2),
         ("adminclient-1", "second", -1, 7),
     ] {

@@ -1,6 +1,8 @@
 //! Changes of groups and transactional ids. A request has one record per group.
 
 use std::borrow::Cow;
+use std::hash::{BuildHasher, RandomState};
+use std::sync::LazyLock;
 
 use broker_engine::links::rpc::{client_request_frame, decode_response_frame};
 use coord::metadata::MetadataImage;
@@ -14,6 +16,8 @@ use crate::audit::{Change, clip};
 
 const GROUP: &str = "group";
 const OFFSET_FETCH_VERSION: i16 = 7;
+/// For further groups, every commit counts as the first.
+const GROUPS_PER_CONNECTION_MAX: usize = 256;
 
 /// Admin tools reset offsets, remove members and fence producers with the requests that applications send all
 /// the time.
@@ -40,13 +44,14 @@ fn group_of_non_member(call: &Call) -> Option<Cow<'_, str>> {
     (call.version == 0 || body.int32().ok()? < 0).then_some(group)
 }
 
-/// Whether the connection's previous commit without membership, if any, was for another group.
+/// Whether this is the connection's first commit for the group without membership.
 fn is_first_commit(call: &Call, group: &str) -> bool {
+    static HASHER: LazyLock<RandomState> = LazyLock::new(RandomState::new);
     let Some(connection) = &call.connection else { return false };
-    let mut previous = connection.non_member_group.borrow_mut();
-    let is_first = previous.as_deref() != Some(group);
-    if is_first {
-        *previous = Some(group.into());
+    let (mut known, hash) = (connection.non_member_groups.borrow_mut(), HASHER.hash_one(group));
+    let is_first = !known.contains(&hash);
+    if is_first && known.len() < GROUPS_PER_CONNECTION_MAX {
+        known.push(hash);
     }
     is_first
 }
