@@ -52,9 +52,7 @@ integer_value!(i16: Short, i32: Int, i64: Long, u32: Int, u64: Long, usize: Long
 
 impl Value for f64 {
     fn read(text: &str) -> Result<Self, ValueError> {
-        // Java accepts a type suffix.
-        let text = text.trim();
-        let number = text.strip_suffix(['d', 'D', 'f', 'F']).unwrap_or(text).replace('_', "").parse().ok();
+        let number = text.trim().replace('_', "").parse().ok();
         number.filter(|number: &f64| number.is_finite()).ok_or_else(|| "a number".into())
     }
     fn to_toml(&self) -> String {

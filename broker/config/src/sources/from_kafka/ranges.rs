@@ -62,12 +62,16 @@ fn replacement(setting: &str, value: &str) -> Option<i64> {
 /// The value of `raw` to apply to `setting`, and a warning if it differs from the configured one.
 pub(super) fn supported_value(setting: &str, raw: &RawSetting) -> (String, Option<String>) {
     let RawSetting { origin, original_name, value, .. } = raw;
+    // Java accepts a type suffix after a floating-point number.
+    let is_double =
+        matches!(setting, "log_cleaner_io_max_bytes_per_second" | "log_cleaner_min_cleanable_ratio");
+    let value = value.strip_suffix(['d', 'D', 'f', 'F']).filter(|_| is_double).unwrap_or(value);
     match replacement(setting, value) {
         Some(used) => (
             used.to_string(),
             Some(format!("{origin}: {original_name} = {value} is not supported; using {used}")),
         ),
-        None => (value.clone(), None),
+        None => (value.to_owned(), None),
     }
 }
 

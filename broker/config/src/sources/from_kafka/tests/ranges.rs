@@ -61,11 +61,14 @@ fn built_in_assignors_can_be_named_by_their_classes() {
 
 #[test]
 fn type_suffixes_and_mixed_case_are_accepted() {
-    let file =
-        "log.cleaner.min.cleanable.ratio=0.25d\ngroup.coordinator.rebalance.protocols=Classic,CONSUMER";
-    let config = from_file(file).unwrap().merged.config;
-    assert_eq!(config.log_cleaner_min_cleanable_ratio, 0.25);
-    assert_eq!(config.group_coordinator_rebalance_protocols.0, ["classic", "consumer"]);
+    for (name, value, plain) in [
+        ("log.cleaner.io.max.bytes.per.second", "2.5e6d", "2500000"),
+        ("log.cleaner.min.cleanable.ratio", "0.25F", "0.25"),
+        ("group.coordinator.rebalance.protocols", "Classic,CONSUMER", "classic,consumer"),
+    ] {
+        let config = |value| from_file(&format!("{name}={value}")).expect(name).merged.config;
+        assert_eq!(config(value), config(plain), "{name}");
+    }
 }
 
 #[test]
