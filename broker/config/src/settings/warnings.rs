@@ -1,6 +1,8 @@
 //! Valid settings that give less security than they appear to. Startup logs these warnings, and `--check`
 //! prints them.
 
+use coord::security::principal::GROUP_PREFIX;
+
 use super::Config;
 use super::listeners::{Listener, listener_key};
 use crate::settings::security::{Authorizer, ClientAuth};
@@ -18,6 +20,14 @@ impl Config {
                  manage such tokens, but existing ones stay valid"
                     .to_owned(),
             );
+        }
+        if self.sasl_oauthbearer_groups_claim_name.is_none()
+            && let Some(group) =
+                self.super_users.0.iter().find(|user| user.as_str().starts_with(GROUP_PREFIX))
+        {
+            warnings.push(format!(
+                "{group} in super.users matches no client of this node; set sasl.oauthbearer.groups.claim.name"
+            ));
         }
         if self.ssl_client_auth != ClientAuth::None && !listeners.iter().any(|entry| entry.protocol.has_tls())
         {

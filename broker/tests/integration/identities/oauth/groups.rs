@@ -10,10 +10,10 @@ use serde_json::{Value, json};
 
 use super::{HEADER, authenticate, secret_key_set, secret_validator, sign};
 use crate::client::Client;
-use crate::harness::RunningBroker;
-use crate::harness::brokerctl::try_brokerctl;
+use crate::harness::brokerctl::{brokerctl, try_brokerctl};
 use crate::harness::cluster::RunningCluster;
 use crate::harness::http::http;
+use crate::harness::{RunningBroker, wait_until};
 use crate::tls::{temp_dir, write_private};
 
 fn token(user: &str, mut claims: Value) -> String {
@@ -137,4 +137,21 @@ fn group_acls_apply_to_forwarded_requests_reauthentication_and_http() {
     assert!(log_in(&mut client, &member("ann", &["team", "admins"])));
     assert!(!may_describe_configs(&mut client, "team-a"));
     assert_eq!(create_delegation_token(&mut client), ErrorCode::NONE);
+}
+
+#[test]
+fn a_node_without_the_claim_warns_of_group_super_users_and_acls() {
+    let dir = temp_dir();
+    let keys = write_private(dir.path(), "keys.json", &secret_key_set());
+    let settings = [
+        "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer",
+        "super_users=User:ANONYMOUS;Group:admins",
+        &format!("sasl_oauthbearer_jwks_endpoint_url={}", keys.display()),
+    ];
+    let cluster = RunningCluster::start(1, &settings);
+    assert!(cluster.log(1).contains("Group:admins in super.users matches no client"));
+    let has_warned = || cluster.log(1).contains("Group: ACLs, including DENY, have no effect");
+    assert!(!has_warned());
+    brokerctl(cluster.node(1), "acl add Group:guests --topic * -o all --deny", "");
+    wait_until(has_warned);
 }
