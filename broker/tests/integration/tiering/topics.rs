@@ -1,4 +1,4 @@
-//! Tests of `brokerctl topic restore`.
+//! Tests of `brokerctl topic restore` and `topic clone`.
 
 use super::*;
 
@@ -52,4 +52,15 @@ fn the_console_waits_for_the_download_of_a_record() {
     let broker = RunningBroker::start_in(broker.terminate_keeping_data().1, &flags);
     assert_eq!(crate::harness::http::get(&broker, "/v1/topics/t/records/0/2")["value"]["text"], "3");
     assert_eq!(broker.http_get("/v1/topics/t/records/0/5").0, 404);
+}
+
+#[test]
+fn a_clone_can_be_described_as_soon_as_it_exists() {
+    let bucket = Bucket::new();
+    let cluster = RunningCluster::start(3, &bucket.settings(&[]));
+    let node = cluster.node(1);
+    run(node, "topic create t --partitions 3 --replication-factor 3 --config remote.storage.enable=true");
+    brokerctl(node, "produce t", &numbers(1..=30));
+    run(node, "topic clone t c");
+    run(node, "topic describe c");
 }

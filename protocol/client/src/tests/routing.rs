@@ -155,6 +155,26 @@ fn an_unknown_partition_is_retried_while_another_broker_knows_it() {
 }
 
 #[test]
+fn offsets_are_retried_while_the_leader_opens_the_partition() {
+    for error in [ErrorCode::OFFSET_NOT_AVAILABLE, ErrorCode::KAFKA_STORAGE_ERROR] {
+        let cluster = Cluster::new(&[2]);
+        cluster.on(ApiKey::ListOffsets, move |cluster, call| {
+            let error_code = if cluster.calls(ApiKey::ListOffsets).len() < 3 { error.0 } else { 0 };
+            let partitions =
+                vec![ListOffsetsPartitionResponse { error_code, offset: 42, ..Default::default() }];
+            let topics =
+                vec![ListOffsetsTopicResponse { name: "t".into(), partitions, ..Default::default() }];
+            call.reply(&ListOffsetsResponse { topics, ..Default::default() })
+        });
+        let client = cluster.client();
+        let topic = run(client.topic("t", false)).expect("exists");
+        let partition = TopicPartition::new("t", 0);
+        let offsets = run(client.offsets([&topic], std::slice::from_ref(&partition), OffsetSpec::Latest));
+        assert_eq!(offsets.ok(), Some([(partition, 42)].into()), "{error:?}");
+    }
+}
+
+#[test]
 fn a_transport_that_routes_needs_no_connections_or_negotiation() {
     let cluster = Cluster::new(&[1]);
     cluster.routes_by_id.set(true);
