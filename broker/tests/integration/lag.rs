@@ -221,6 +221,23 @@ fn the_lag_is_the_same_when_other_brokers_lead_the_partitions() {
 }
 
 #[test]
+fn deleted_records_of_a_tiered_topic_are_no_lag_on_a_follower() {
+    let bucket = tempfile::tempdir().unwrap();
+    let url = format!("remote_url=file://{}", bucket.path().display());
+    let cluster = RunningCluster::start(3, &[SETTINGS[0], SETTINGS[1], &url]);
+    for (name, share, options) in [("consumer", "", "--group NAME"), ("queue", " --share", "--share NAME")] {
+        let case = Case { nodes: [1, 2, 3].map(|id| cluster.node(id)).into(), name };
+        case.run(
+            "topic create NAME --partitions 3 --replication-factor 3 --config remote.storage.enable=true",
+        );
+        (0..3).for_each(|partition| case.produce(partition));
+        case.run(&format!("group reset NAME{share} --topic NAME --to-earliest --execute"));
+        case.run("records delete NAME --before 7 --execute");
+        case.assert_receives(options, 9);
+    }
+}
+
+#[test]
 fn records_that_retention_has_removed_are_no_lag() {
     let broker = RunningBroker::start(&["--set", SETTINGS[0], "--set", "log.retention.check.interval.ms=50"]);
     let cases = [("consumer", ""), ("queue", " --share")].map(|(name, share)| {

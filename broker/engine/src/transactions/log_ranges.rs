@@ -56,7 +56,11 @@ async fn list_offsets<H: TransactionHost>(
     let (image, broker_id) = (host.image(), host.broker_id());
     for id in partitions {
         let Some(partition) = image.partition(id) else { continue };
-        match partition.leader == broker_id || partition.in_sync_replicas.contains(&broker_id) {
+        // A follower knows only the start of the local part of a tiered log.
+        let needs_leader = timestamp == EARLIEST_TIMESTAMP
+            && image.topic_by_id(id.topic_id).is_some_and(|topic| topic.is_tiered());
+        let follower_knows = !needs_leader && partition.in_sync_replicas.contains(&broker_id);
+        match partition.leader == broker_id || follower_knows {
             true => local.push(id),
             false => by_leader.entry(partition.leader).or_default().push(id),
         }
