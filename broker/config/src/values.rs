@@ -151,7 +151,7 @@ impl Value for Paths {
 }
 
 /// Splits a comma-separated list, or the text of a TOML array.
-fn list_items(text: &str) -> impl Iterator<Item = &str> {
+pub(crate) fn list_items(text: &str) -> impl Iterator<Item = &str> {
     let text = text.trim().trim_start_matches('[').trim_end_matches(']');
     text.split(',').map(|item| item.trim().trim_matches(['"', '\''])).filter(|item| !item.is_empty())
 }

@@ -450,10 +450,6 @@ impl KafkaTranslation {
             "listeners" => Ok(quorum::without_listeners(&raw.value, controllers)),
             "advertised_listeners" => Ok(quorum::without_listeners(&raw.value, controllers)
                 .replace("://:", &format!("://{}:", host_name()))),
-            "group_consumer_assignors" => Ok(raw
-                .value
-                .replace("org.apache.kafka.coordinator.group.assignor.UniformAssignor", "uniform")
-                .replace("org.apache.kafka.coordinator.group.assignor.RangeAssignor", "range")),
             name if name.ends_with("ssl_enabled_protocols") => {
                 // Many files still list obsolete versions, which are safe to drop.
                 let is_supported =

@@ -5,6 +5,7 @@ use std::ops::RangeInclusive;
 
 use super::{KafkaTranslation, RawSetting};
 use crate::settings::Config;
+use crate::values::{Assignors, ReplicaSelector, SaslMechanisms, Value, list_items};
 
 const INT_MIN: i64 = i32::MIN as i64;
 const UNSIGNED_INT_MAX: i64 = u32::MAX as i64;
@@ -13,6 +14,11 @@ const TEN_YEARS_MS: i64 = 10 * 365 * 86_400_000;
 
 /// The minimum number of heartbeats in a session, once the interval had to be replaced.
 const HEARTBEATS_PER_SESSION: u32 = 4;
+
+const BUILT_IN_ASSIGNORS: [(&str, &str); 2] = [
+    ("org.apache.kafka.coordinator.group.assignor.UniformAssignor", "uniform"),
+    ("org.apache.kafka.coordinator.group.assignor.RangeAssignor", "range"),
+];
 
 /// The setting, the values that only Kafka 3.9 or 4.4 accepts, and their replacement.
 const REPLACEMENTS: &[(&str, RangeInclusive<i64>, i64)] = &[
@@ -50,7 +56,7 @@ const REPLACEMENTS: &[(&str, RangeInclusive<i64>, i64)] = &[
     ("transaction_state_log_segment_bytes", 1..=MIB - 1, MIB),
 ];
 
-fn replacement(setting: &str, value: &str) -> Option<i64> {
+fn replacement_number(setting: &str, value: &str) -> Option<i64> {
     if setting == "log_cleaner_io_max_bytes_per_second" {
         return value.parse().is_ok_and(|rate: f64| rate < 1.0).then_some(1);
     }
@@ -59,19 +65,53 @@ fn replacement(setting: &str, value: &str) -> Option<i64> {
     (unsupported.contains(&value) && value != *replacement).then_some(*replacement)
 }
 
+/// Replaces a value that names Java plugins. Plugins that restrict access are in [`super::names::REJECTED`].
+fn without_plugins(setting: &str, value: &str) -> Option<String> {
+    let without = |is_plugin: fn(&str) -> bool| {
+        let (plugins, others): (Vec<_>, Vec<_>) = list_items(value).partition(|item| is_plugin(item));
+        (!plugins.is_empty()).then(|| others.join(","))
+    };
+    match setting {
+        "group_consumer_assignors" => match without(|name| name.contains('.'))? {
+            others if others.is_empty() => Assignors::default().to_text(),
+            others => Some(others),
+        },
+        "replica_selector_class" if value.contains('.') && ReplicaSelector::read(value).is_err() => {
+            ReplicaSelector::Leader.to_text()
+        }
+        // Falling back to the default would enable mechanisms that the operator has not chosen.
+        _ if setting.ends_with("sasl_enabled_mechanisms") => {
+            without(|name| SaslMechanisms::read(name).is_err()).filter(|others| !others.is_empty())
+        }
+        _ => None,
+    }
+}
+
+/// Rewrites the spellings that only Java knows.
+fn normalized(setting: &str, value: &str) -> String {
+    match setting {
+        // Java accepts a type suffix after a floating-point number.
+        "log_cleaner_io_max_bytes_per_second" | "log_cleaner_min_cleanable_ratio" => {
+            value.strip_suffix(['d', 'D', 'f', 'F']).unwrap_or(value).to_owned()
+        }
+        "group_consumer_assignors" => BUILT_IN_ASSIGNORS
+            .iter()
+            .fold(value.to_owned(), |value, (class, name)| value.replace(class, name)),
+        _ => value.to_owned(),
+    }
+}
+
 /// The value of `raw` to apply to `setting`, and a warning if it differs from the configured one.
 pub(super) fn supported_value(setting: &str, raw: &RawSetting) -> (String, Option<String>) {
     let RawSetting { origin, original_name, value, .. } = raw;
-    // Java accepts a type suffix after a floating-point number.
-    let is_double =
-        matches!(setting, "log_cleaner_io_max_bytes_per_second" | "log_cleaner_min_cleanable_ratio");
-    let value = value.strip_suffix(['d', 'D', 'f', 'F']).filter(|_| is_double).unwrap_or(value);
-    match replacement(setting, value) {
-        Some(used) => (
-            used.to_string(),
-            Some(format!("{origin}: {original_name} = {value} is not supported; using {used}")),
-        ),
-        None => (value.to_owned(), None),
+    let value = normalized(setting, value);
+    let number = replacement_number(setting, &value).map(|number| number.to_string());
+    match number.or_else(|| without_plugins(setting, &value)) {
+        Some(used) => {
+            let warning = format!("{origin}: {original_name} = {value} is not supported; using {used}");
+            (used, Some(warning))
+        }
+        None => (value, None),
     }
 }
 
@@ -88,6 +128,16 @@ impl KafkaTranslation {
             (config.log_cleaner_threads, config.log_cleaner_enable) = (1, false);
             self.warn_once(
                 "log.cleaner.threads = 0 is not supported; using log.cleaner.enable = false".to_owned(),
+            );
+        }
+        if config.remote_log_storage_system_enable
+            && config.remote_url.is_none()
+            && self.has_setting("remote_log_storage_system_enable")
+        {
+            config.remote_log_storage_system_enable = false;
+            self.warn_once(
+                "remote.log.storage.system.enable = true requires remote_url instead of Kafka's storage plugins; using false"
+                    .to_owned(),
             );
         }
         let (heartbeat_ms, session_ms) =

@@ -14,6 +14,12 @@ fn a_value_that_only_kafka_accepts_is_replaced_with_a_warning() {
         ("connections.max.idle.ms", "-1", "315360000000"),
         ("connections.max.reauth.ms", "-1", "0"),
         ("controller.quorum.election.timeout.ms", "0", "100"),
+        ("group.consumer.assignors", "com.example.Sticky", "uniform,range"),
+        (
+            "group.consumer.assignors",
+            "com.example.Sticky, org.apache.kafka.coordinator.group.assignor.RangeAssignor",
+            "range",
+        ),
         ("group.initial.rebalance.delay.ms", "-1", "0"),
         ("group.max.session.timeout.ms", "0", "6000"),
         ("group.min.session.timeout.ms", "0", "1"),
@@ -28,6 +34,9 @@ fn a_value_that_only_kafka_accepts_is_replaced_with_a_warning() {
         ("offset.metadata.max.bytes", "-1", "0"),
         ("offsets.topic.segment.bytes", "1", "1048576"),
         ("remote.list.offsets.request.timeout.ms", "9223372036854775807", "2147483647"),
+        ("remote.log.storage.system.enable", "true", "false"),
+        ("replica.selector.class", "com.example.Nearest", "org.apache.kafka.common.replica.LeaderSelector"),
+        ("sasl.enabled.mechanisms", "AWS_MSK_IAM,SCRAM-SHA-512", "SCRAM-SHA-512"),
         ("sasl.oauthbearer.clock.skew.seconds", "-1", "0"),
         ("sasl.oauthbearer.jwks.endpoint.refresh.ms", "0", "60000"),
         ("sasl.oauthbearer.jwks.endpoint.retry.backoff.max.ms", "0", "100"),
@@ -73,10 +82,25 @@ fn type_suffixes_and_mixed_case_are_accepted() {
 
 #[test]
 fn a_value_that_kafka_rejects_is_an_error() {
-    for line in
-        ["socket.request.max.bytes=0", "offsets.topic.segment.bytes=0", "connections.max.idle.ms=never"]
-    {
+    for line in [
+        "socket.request.max.bytes=0",
+        "offsets.topic.segment.bytes=0",
+        "connections.max.idle.ms=never",
+        "group.consumer.assignors=unifrom",
+    ] {
         assert!(from_file(line).is_err(), "{line}");
+    }
+}
+
+#[test]
+fn a_plugin_whose_absence_would_weaken_security_is_an_error() {
+    for name in [
+        "sasl.enabled.mechanisms",
+        "authorizer.class.name",
+        "principal.builder.class",
+        "create.topic.policy.class.name",
+    ] {
+        assert!(from_file(&format!("{name}=com.example.Custom")).is_err(), "{name}");
     }
 }
 
