@@ -1,8 +1,9 @@
 //! Leaders whose process seems to have exited, until the controller has fenced them.
 //!
 //! A client requests metadata as soon as its connection to a leader is reset. Unless the response names
-//! the new leader, the client backs off, librdkafka for up to a second. The response therefore waits briefly
-//! for the fencing. After that, it reports no leader, which clients retry sooner than an unreachable one.
+//! the new leader, the client backs off, librdkafka for up to a second. A response with a lost leader's
+//! partitions therefore waits briefly for the fencing. After that, it reports no leader, which clients retry
+//! sooner than an unreachable one.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -35,12 +36,12 @@ impl LostLeaders {
         self.0.borrow().iter().any(|(lost, _)| *lost == broker)
     }
 
-    /// Whether a leader that was lost a moment ago is still unfenced.
-    fn expects_fencing(&self, is_unfenced: impl Fn(BrokerId) -> bool, now_ms: MonotonicMs) -> bool {
+    /// Whether a leader that was lost a moment ago `is_awaited`.
+    fn expects_fencing(&self, is_awaited: impl Fn(BrokerId) -> bool, now_ms: MonotonicMs) -> bool {
         self.0
             .borrow()
             .iter()
-            .any(|(lost, since_ms)| now_ms - *since_ms < FENCING_WAIT_MS && is_unfenced(*lost))
+            .any(|(lost, since_ms)| now_ms - *since_ms < FENCING_WAIT_MS && is_awaited(*lost))
     }
 
     fn update(&self, broker: BrokerId, is_lost: bool) {
@@ -53,12 +54,12 @@ impl LostLeaders {
     }
 }
 
-/// Waits until the leaders that were just lost are fenced, for at most `FENCING_WAIT_MS`.
-pub async fn wait_for_fencing(shard: &Shard) {
+/// Waits until each leader that was just lost and `is_involved` is fenced, for at most `FENCING_WAIT_MS`.
+pub async fn wait_for_fencing(shard: &Shard, is_involved: &dyn Fn(BrokerId) -> bool) {
     let (lost, start_ms) = (&shard.replication.lost_leaders, monotonic_ms());
     let mut now_ms = start_ms;
     while now_ms - start_ms < FENCING_WAIT_MS
-        && lost.expects_fencing(|id| shard.image().is_active(id), now_ms)
+        && lost.expects_fencing(|id| shard.image().is_active(id) && is_involved(id), now_ms)
     {
         runtime::sleep(FENCING_CHECK_INTERVAL).await;
         now_ms = monotonic_ms();

@@ -68,7 +68,8 @@ pub(crate) async fn handle(call: Call) -> HandlerResult {
             failures.extend(auto_create(&call, missing).await);
         }
     }
-    lost_leaders::wait_for_fencing(&call.shard).await;
+    let is_involved = |leader| leads_requested_partition(&call.shard.image(), &request, call.version, leader);
+    lost_leaders::wait_for_fencing(&call.shard, &is_involved).await;
     let image = call.shard.image();
     let controller_id = call.shard.metadata.controller_id(&image);
     let builder = ResponseBuilder { call: &call, image: &image, request: &request, failures: &failures };
@@ -96,7 +97,7 @@ async fn auto_create(call: &Call, topics: Vec<NewTopic>) -> HashMap<String, Erro
             ErrorCode::TOPIC_ALREADY_EXISTS => {
                 failures.remove(&change.resource);
             }
-            code => pending.record(&change, &Outcome::from_codes(&[code.0])),
+            code => pending.record(change, &Outcome::from_codes(&[code.0])),
         }
     }
     failures
@@ -108,6 +109,32 @@ fn authorize_auto_creation(call: &Call, topic: &str) -> Result<(), ErrorCode> {
     match call.is_authorized(Operation::Create, ResourceType::Cluster, CLUSTER_NAME) {
         true => Ok(()),
         false => call.authorize(Operation::Create, ResourceType::Topic, topic),
+    }
+}
+
+fn is_for_all_topics(request: &MetadataRequest<'_>, version: i16) -> bool {
+    request.topics.as_ref().is_none_or(|topics| version == 0 && topics.is_empty())
+}
+
+fn find_topic<'i>(image: &'i MetadataImage, requested: &MetadataRequestTopic<'_>) -> Option<&'i TopicImage> {
+    match &requested.name {
+        Some(name) if requested.topic_id.is_nil() => image.topic(name),
+        _ => image.topic_by_id(requested.topic_id),
+    }
+    .map(|topic| &**topic)
+}
+
+fn leads_requested_partition(
+    image: &MetadataImage,
+    request: &MetadataRequest<'_>,
+    version: i16,
+    broker: BrokerId,
+) -> bool {
+    let leads =
+        |topic: &TopicImage| topic.indexed_partitions().any(|(_, partition)| partition.leader == broker);
+    match is_for_all_topics(request, version) {
+        true => image.topics().any(|topic| leads(topic)),
+        false => request.topics.iter().flatten().filter_map(|topic| find_topic(image, topic)).any(leads),
     }
 }
 
@@ -176,11 +203,7 @@ struct ResponseBuilder<'a> {
 impl<'a> ResponseBuilder<'a> {
     fn response(&self, controller_id: i32) -> MetadataResponse<'a> {
         let ResponseBuilder { call, image, request, .. } = self;
-        let is_all_topics = match &request.topics {
-            None => true,
-            Some(topics) => call.version == 0 && topics.is_empty(),
-        };
-        let topics = if is_all_topics {
+        let topics = if is_for_all_topics(request, call.version) {
             let topics = image.topics().filter(|topic| self.may_describe(&topic.name));
             topics.map(|topic| self.topic(topic)).collect()
         } else {
@@ -245,10 +268,7 @@ impl<'a> ResponseBuilder<'a> {
     fn requested_topic(&self, requested: &'a MetadataRequestTopic<'_>) -> MetadataResponseTopic<'a> {
         let name = requested.name.as_deref();
         let by_name = requested.topic_id.is_nil();
-        let found = match name {
-            Some(name) if by_name => self.image.topic(name),
-            _ => self.image.topic_by_id(requested.topic_id),
-        };
+        let found = find_topic(self.image, requested);
         let resolved_name = found.map(|topic| &*topic.name).or(name.filter(|_| by_name));
         if resolved_name.is_some_and(|name| !self.may_describe(name)) {
             // Reveals neither whether a named topic exists, nor the name for a topic id.
@@ -343,6 +363,31 @@ pub(crate) fn offline_replicas(image: &MetadataImage, partition: &PartitionImage
 mod tests {
     use super::*;
     use protocol::frame::encode_response;
+
+    #[test]
+    fn a_request_involves_only_the_leaders_of_its_topics() {
+        let mut image = MetadataImage::new();
+        for (id, name) in [(1, "a"), (2, "b")] {
+            let replicas: Box<[_]> = [BrokerId(1), BrokerId(2)].into();
+            let partitions = vec![PartitionImage::new(BrokerId(id), replicas.clone(), replicas).into()];
+            let (topic_id, name) = (Uuid::from_u128(id as u128), name.into());
+            let topic =
+                coord::metadata::MetadataRecord::Topic { topic_id, name, configs: vec![], partitions };
+            image.replay(&topic).unwrap();
+        }
+        let leaders = |topics, version| {
+            let request = MetadataRequest { topics, ..Default::default() };
+            [1, 2].map(|id| leads_requested_partition(&image, &request, version, BrokerId(id)))
+        };
+        let named =
+            |name: &'static str| MetadataRequestTopic { name: Some(name.into()), ..Default::default() };
+        let by_id = MetadataRequestTopic { topic_id: Uuid::from_u128(2), ..Default::default() };
+        assert_eq!(leaders(Some(vec![named("absent"), named("a")]), 12), [true, false]);
+        assert_eq!(leaders(Some(vec![by_id]), 12), [false, true]);
+        assert_eq!(leaders(Some(vec![]), 12), [false, false]);
+        assert_eq!(leaders(Some(vec![]), 0), [true, true]);
+        assert_eq!(leaders(None, 12), [true, true]);
+    }
 
     #[test]
     fn topic_ids_before_version_12_get_an_error_response() {
