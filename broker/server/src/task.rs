@@ -22,7 +22,7 @@ use broker_engine::metrics::ShardMetrics;
 use broker_engine::node::{BrokerInfo, Error};
 use broker_engine::remote::{self, RemoteSettings, RemoteState};
 use broker_engine::repair;
-use broker_engine::share::HostedSharePartitions;
+use broker_engine::share::{self, HostedSharePartitions};
 use broker_engine::transactions::config::transaction_config_with_limits;
 use broker_engine::transactions::{Transactions, peers};
 use broker_engine::znodes::Znodes;
@@ -256,6 +256,7 @@ impl ShardTask {
         let registration =
             registration.map_err(|error| Error::system("cannot register with the local clusters", error))?;
         runtime::spawn(net.clone().sweep());
+        runtime::spawn(share::resume::run(Rc::clone(&shard)));
         if id == CONTROLLER_SHARD {
             runtime::spawn(reload::reload_on_change(Rc::clone(&shard), self.listener_tls));
             controller::membership::wait_until_unfenced(&*shard).await;

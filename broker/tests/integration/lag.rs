@@ -320,6 +320,28 @@ fn a_queue_that_cannot_write_its_dead_letters_is_reported_as_blocked() {
 }
 
 #[test]
+fn a_new_leader_reports_and_resumes_blocked_dead_letters_without_a_fetch() {
+    let mut cluster = RunningCluster::start(3, &SETTINGS);
+    brokerctl(cluster.node(1), "cluster --wait 60", "");
+    let case = Case::new(&[cluster.node(1)], "jobs");
+    case.run("config set group NAME errors.deadletterqueue.topic.name=dlq.jobs");
+    case.run("group reset NAME --share --topic NAME --to-earliest --execute");
+    case.run("consume NAME --share NAME --reject --count 30");
+    // Each node leads one partition, and one of them is also the coordinator.
+    for id in 1..=3 {
+        cluster.kill(id);
+        cluster.restart(id);
+    }
+    wait_until(|| {
+        let error = try_brokerctl(cluster.node(1), "cluster --check", "").err();
+        error.is_some_and(|(_, error)| error.matches("topic dlq.jobs does not exist").count() == 3)
+    });
+    brokerctl(cluster.node(1), "topic create dlq.jobs --config errors.deadletterqueue.group.enable=true", "");
+    wait_until(|| try_brokerctl(cluster.node(1), "cluster --check", "").is_ok());
+    wait_until(|| brokerctl(cluster.node(1), "consume dlq.jobs", "").lines().count() == 30);
+}
+
+#[test]
 fn the_cause_of_a_blocked_queue_needs_access_to_the_configs_of_its_group() {
     let authorizer = "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer";
     let settings = [SETTINGS[0], authorizer, "allow.everyone.if.no.acl.found=true"];

@@ -36,6 +36,8 @@ enum Progress {
 
 pub(super) async fn run<H: ShareHost>(host: Rc<H>, hosted: Rc<HostedSharePartition<H::Disk>>) {
     let mut backoff = RETRY_BACKOFF_MIN;
+    // Dead letters that an earlier leader has left count as blocked from their first failure.
+    let mut is_overdue = hosted.inspect(|core| core.dead_letters().next().is_some()) == Some(true);
     loop {
         hosted
             .write_completed
@@ -46,14 +48,16 @@ pub(super) async fn run<H: ShareHost>(host: Rc<H>, hosted: Rc<HostedSharePartiti
         }
         let reason = match Box::pin(write_batch(&host, &hosted)).await {
             Ok(Progress::Archived) => {
-                backoff = RETRY_BACKOFF_MIN;
+                (backoff, is_overdue) = (RETRY_BACKOFF_MIN, false);
                 hosted.dead_letter_failure.take();
                 continue;
             }
             Ok(Progress::OpenTransaction) => None,
             Err(error) => Some(error.to_string()),
         };
-        hosted.dead_letter_failure.replace(reason.clone().filter(|_| backoff >= BLOCKED_BACKOFF));
+        hosted
+            .dead_letter_failure
+            .replace(reason.clone().filter(|_| is_overdue || backoff >= BLOCKED_BACKOFF));
         if let Some(reason) = reason {
             host.share_partitions().dead_letter_failures.increment();
             let (group, topic) = (&*hosted.group, &**hosted.log.topic());

@@ -13,18 +13,19 @@ use coord::types::BrokerId;
 use protocol::frame::decode_request_header;
 use protocol::messages::share_log::ShareStateValue;
 use protocol::messages::{
-    AppendDeadLettersRequest, AppendDeadLettersResponse, ShareStateRequest, ShareStateResponse,
+    AppendDeadLettersRequest, AppendDeadLettersResponse, ResumeDeadLettersRequest, ResumeDeadLettersResponse,
+    ShareStateRequest, ShareStateResponse,
 };
 use protocol::wire::Few;
 use protocol::{ApiKey, Decoder, Encoder, ErrorCode, Message};
 use storage::{PartitionId, TopicIdPartition};
 use tokio::sync::oneshot;
 
-use super::ShareHost;
+use super::{ShareHost, table};
 use crate::coordinators::location::locate_coordinator;
 use crate::coordinators::operations;
 use crate::data::append::{AppendOptions, PartitionAppend, append_all};
-use crate::data::partitions::{self, TopicNameOrId};
+use crate::data::partitions::{self, LeaderPartition, TopicNameOrId};
 use crate::transactions::peers::{self, respond};
 
 /// The request timeout. A retry looks up the leader in the metadata again.
@@ -135,16 +136,54 @@ async fn append_local<H: ShareHost>(
     id: TopicIdPartition,
     records: Bytes,
 ) -> Result<(), ErrorCode> {
-    let partition = partitions::find_leader_partition(
-        host,
-        partitions::find_topic(&host.image(), TopicNameOrId::Id(id.topic_id))?,
-        id.partition.0,
-    )?;
+    let partition = led_partition(host, id)?;
     let options = AppendOptions::replicated(TIMEOUT);
     let append =
         Few::one(PartitionAppend { id, leader_epoch: partition.leader_epoch, records, validation: None });
     let results = host.call(partition.owner, move |host| append_all(host, append, options)).await;
     results.into_iter().try_for_each(|result| result.map(drop).map_err(|failure| failure.code))
+}
+
+/// Asks a partition's leader to load a share partition. An earlier release ignores the request.
+pub(super) async fn resume<H: ShareHost>(
+    host: &Rc<H>,
+    group: Arc<str>,
+    id: TopicIdPartition,
+) -> Result<(), ErrorCode> {
+    let (node, shard) = (leader_of(&**host, id).ok_or(ErrorCode::LEADER_NOT_AVAILABLE)?, Rc::clone(host));
+    if node == host.broker_id() {
+        return resume_local(host, group, id).await;
+    }
+    let pending = run_detached(&**host, async move {
+        let request = ResumeDeadLettersRequest {
+            group_id: (*group).into(),
+            topic_id: id.topic_id,
+            partition: id.partition.0,
+            ..Default::default()
+        };
+        let parse = |response: ResumeDeadLettersResponse<'_>| ErrorCode(response.error_code);
+        peers::send_request(&shard, node, &request, 0, parse).await.ok()
+    });
+    match pending.await.unwrap_or(ErrorCode::NETWORK_EXCEPTION) {
+        ErrorCode::NONE => Ok(()),
+        code => Err(code),
+    }
+}
+
+async fn resume_local<H: ShareHost>(
+    host: &Rc<H>,
+    group: Arc<str>,
+    id: TopicIdPartition,
+) -> Result<(), ErrorCode> {
+    let partition = led_partition(host, id)?;
+    host.call(partition.owner, move |host| std::future::ready(table::open(host, &group, partition).map(drop)))
+        .await
+}
+
+fn led_partition(host: &Rc<impl ShareHost>, id: TopicIdPartition) -> Result<LeaderPartition, ErrorCode> {
+    let image = host.image();
+    let topic = partitions::find_topic(&image, TopicNameOrId::Id(id.topic_id))?;
+    partitions::find_leader_partition(host, topic, id.partition.0)
 }
 
 /// Handles another node's request for share groups or transactions.
@@ -187,6 +226,13 @@ pub async fn handle<H: ShareHost>(host: Rc<H>, frame: Bytes) -> Vec<Bytes> {
                 .err()
                 .map_or(0, ErrorCode::code);
             respond(&AppendDeadLettersResponse { error_code, ..Default::default() }, version)
+        }
+        Some(ApiKey::ResumeDeadLetters) => {
+            let Ok(request) = ResumeDeadLettersRequest::decode(&mut body, version) else { return Vec::new() };
+            let id = TopicIdPartition::new(request.topic_id, PartitionId(request.partition));
+            let error_code =
+                resume_local(&host, request.group_id.into(), id).await.err().map_or(0, ErrorCode::code);
+            respond(&ResumeDeadLettersResponse { error_code, ..Default::default() }, version)
         }
         _ => peers::handle(host, frame.clone()).await,
     }

@@ -153,44 +153,48 @@ impl<D: Disk> HostedSharePartitions<D> {
     }
 }
 
-/// Attaches a session to a share partition. Creates it and starts loading it if necessary.
+/// Attaches a session to a share partition.
 pub(super) fn attach<H: ShareHost>(
     host: &Rc<H>,
     holder: &LockHolder,
     partition: LeaderPartition,
 ) -> Result<Rc<HostedSharePartition<H::Disk>>, ErrorCode> {
+    let hosted = open(host, &holder.group, partition)?;
+    hosted.add_holder(&**host, holder);
+    hosted.load_error.get().map_or(Ok(hosted), Err)
+}
+
+/// Returns a share partition. Creates it and starts loading it if necessary.
+pub(super) fn open<H: ShareHost>(
+    host: &Rc<H>,
+    group: &Arc<str>,
+    partition: LeaderPartition,
+) -> Result<Rc<HostedSharePartition<H::Disk>>, ErrorCode> {
     let share_partitions = host.share_partitions();
-    let hosted = match share_partitions
-        .get(&holder.group, &partition.id)
-        .filter(|hosted| hosted.refresh(&**host))
-    {
-        Some(hosted) => hosted,
+    match share_partitions.get(group, &partition.id).filter(|hosted| hosted.refresh(&**host)) {
+        Some(hosted) => Ok(hosted),
         None if share_partitions.is_full() => {
             share_partitions.state_failures.increment();
             broker_log::warn!(
                 limit_bytes = share_partitions.bytes_max,
                 "share partitions have reached their memory limit; raise the memory setting"
             );
-            return Err(ErrorCode::UNKNOWN_SERVER_ERROR);
+            Err(ErrorCode::UNKNOWN_SERVER_ERROR)
         }
         None => {
             let log = host.store().partition(&partition.id).ok_or(ErrorCode::NOT_LEADER_OR_FOLLOWER)?;
-            let hosted =
-                Rc::new(HostedSharePartition::new(Arc::clone(&holder.group), log, partition.leader_epoch));
+            let hosted = Rc::new(HostedSharePartition::new(Arc::clone(group), log, partition.leader_epoch));
             share_partitions
                 .groups
                 .borrow_mut()
-                .entry(Arc::clone(&holder.group))
+                .entry(Arc::clone(group))
                 .or_default()
                 .insert(partition.id, Rc::clone(&hosted));
             if !hosted.refresh(&**host) {
                 return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER);
             }
-            hosted.add_holder(&**host, holder);
             host.spawn(Box::pin(tasks::run(Rc::clone(host), Rc::clone(&hosted))));
-            hosted
+            Ok(hosted)
         }
-    };
-    hosted.add_holder(&**host, holder);
-    hosted.load_error.get().map_or(Ok(hosted), Err)
+    }
 }

@@ -26,7 +26,8 @@ const VALIDATION_INTERVAL_MS: i64 = 60_000;
 pub(super) async fn run<H: ShareHost>(host: Rc<H>, hosted: Rc<HostedSharePartition<H::Disk>>) {
     let state = loop {
         let loaded = Box::pin(load(&host, &hosted)).await;
-        if !hosted.refresh(&*host) || !hosted.has_holders() {
+        let has_dead_letters = loaded.as_ref().is_ok_and(|state| state.records.has_dead_letters());
+        if !hosted.refresh(&*host) || !(hosted.has_holders() || has_dead_letters) {
             return hosted.close(&*host);
         }
         // The Java client throws on coordinator errors, so fetches keep waiting instead of returning them.

@@ -52,6 +52,11 @@ impl Ranges<Progress> {
         self.iter().filter(|(_, progress)| *progress == Progress::Finished).map(|(range, _)| range)
     }
 
+    /// Whether a record waits for its dead letter.
+    pub fn has_dead_letters(&self) -> bool {
+        self.iter().any(|(_, progress)| matches!(progress, Progress::Archiving(..)))
+    }
+
     /// The start offset plus the number of accepted or archived records above it.
     pub fn finished_count(&self) -> i64 {
         self.start() + self.finished().map(|range| range.end - range.start).sum::<i64>()
