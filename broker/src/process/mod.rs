@@ -4,6 +4,7 @@
 //!   printed once the broker is ready;
 //! - `bootstrap_servers`: finds the controllers' ids; `initial_topics`: creates configured topics;
 //! - `pending_users`: creates the users that the container image's tools have recorded;
+//! - `decoy_secret`: the secret that hides which SCRAM users exist;
 //! - `plan`, `cores`: how the configuration maps to this machine's cores, memory and file descriptors;
 //! - `io_backend`: selects the event loop and file access; `volume`: scales defaults down to a small volume;
 //! - `data_dirs`: opens the data directories, and records a disk failure;
@@ -16,6 +17,7 @@
 mod bootstrap_servers;
 mod cores;
 mod data_dirs;
+mod decoy_secret;
 mod disk_watch;
 mod initial_topics;
 mod io_backend;

@@ -42,8 +42,8 @@ use crate::process::preflight::Preflight;
 use crate::process::summary::summary;
 use crate::process::systemd::Notifier;
 use crate::process::{
-    bootstrap_servers, data_dirs, disk_watch, initial_topics, pending_users, ready_file, sequence, signals,
-    volume,
+    bootstrap_servers, data_dirs, decoy_secret, disk_watch, initial_topics, pending_users, ready_file,
+    sequence, signals, volume,
 };
 
 const LOGGER: &str = "broker::process::server";
@@ -101,7 +101,9 @@ pub fn run(
     let progress_signals: Vec<Arc<ProgressSignal>> = shards.cores.iter().map(|_| Arc::default()).collect();
     let probation_ms = i64::try_from(config.log_retention_check_interval_ms).unwrap_or(i64::MAX);
     let clock = DeletionClock::new(probation_ms, locks.last_written());
+    let decoy_secret = decoy_secret::load(&config.data_dir, cluster.as_ref(), &listeners);
     let broker = Arc::new(BrokerInfo {
+        decoy_secret,
         clock: Arc::new(clock),
         devices: data_dirs.devices(&config, count),
         data_dirs,

@@ -69,6 +69,8 @@ pub struct BrokerInfo {
     pub admin_token: Option<Secret>,
     /// The secret key for delegation tokens, if they are enabled.
     pub delegation_token_key: Option<Secret>,
+    /// The secret from which the SCRAM salts of unknown users are derived.
+    pub decoy_secret: Secret,
     /// The users to create in a cluster that has none.
     pub bootstrap_users: Vec<UserLine>,
     /// The settings for links to other nodes; `None` on a standalone node.

@@ -16,7 +16,6 @@ use std::time::Duration;
 
 use broker_config::settings::secrets::{self, Password};
 use broker_config::{ClientListener, Config};
-use broker_engine::controller::CONTROLLER_SHARD;
 use broker_oauth::bearer::{Bearer, BearerError};
 use broker_runtime::clock::{monotonic_ms, wall_clock_ms};
 use broker_runtime::{self as runtime, random_bits};
@@ -245,7 +244,7 @@ pub async fn step(
             if !scram.has_started() {
                 exchange.token = lookup_delegation_token(shard, mechanism, message).await;
             }
-            let decoy_key = decoy_key(shard).await;
+            let decoy_key = decoy_key(shard);
             let image = shard.image();
             let users =
                 CredentialLookup { image: image.security(), token: exchange.token.as_ref(), decoy_key };
@@ -371,7 +370,7 @@ pub(super) async fn plain_login(
     listener: usize,
     message: &[u8],
 ) -> Result<Step, LoginError> {
-    let decoy_key = decoy_key(shard).await;
+    let decoy_key = decoy_key(shard);
     let login = parse_plain(message)?;
     let user = login.user.to_owned();
     match passwords::is_valid(shard, listener, login.user, login.password, &decoy_key).await {
@@ -433,14 +432,9 @@ fn lookup_delegation_token(
     async move { Some(task?.await) }
 }
 
-/// The key for [`Decoy`]s: unknown to unauthenticated clients, equal on all brokers and stable across
-/// restarts. A standalone node has no cluster secret and uses the random id of its data directory.
-async fn decoy_key(shard: &Rc<Shard>) -> Vec<u8> {
-    if let Some(cluster) = &shard.broker.cluster {
-        return cluster.secret.proof("scram decoy", &[]).to_vec();
-    }
-    let directory_id = |controller: &Rc<Shard>| std::future::ready(controller.metadata.directory_id());
-    shard.mesh.call(CONTROLLER_SHARD, directory_id).await.as_bytes().to_vec()
+/// The key for [`Decoy`]s.
+fn decoy_key(shard: &Shard) -> Vec<u8> {
+    shard.broker.decoy_secret.proof("scram decoy", &[]).to_vec()
 }
 
 /// The credentials for a SCRAM exchange: the users in the metadata, and the delegation token that the client

@@ -67,6 +67,13 @@ fn the_challenges_of_unknown_users_look_like_those_of_known_users() {
     assert_eq!(broker.terminate(), Some(0));
     let broker = start(dir.path());
     assert_eq!(users.map(|user| observe(&broker, user)), before, "after a restart");
+
+    // Clients can learn the directory's id, so that must not determine the salts.
+    assert_eq!(broker.terminate(), Some(0));
+    std::fs::remove_file(dir.path().join("data/decoy-secret")).expect("removed");
+    let broker = start(dir.path());
+    assert_eq!(observe(&broker, "alice"), before[0]);
+    assert_ne!(observe(&broker, "bob"), before[1]);
 }
 
 #[test]
