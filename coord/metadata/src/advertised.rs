@@ -56,7 +56,8 @@ pub fn problems<'a>(brokers: impl Iterator<Item = &'a BrokerRegistration>) -> Ve
 }
 
 /// The problems of one listener. Distinct loopback addresses on all brokers are valid on one host.
-/// `is_on_other_host` tells whether a broker is known to be apart from the others or from the client.
+/// `is_on_other_host` returns whether a broker is known to run on a different host than the other brokers or
+/// the client.
 pub fn listener_problems(
     addresses: &[Advertised<'_>],
     is_on_other_host: impl Fn(i32) -> bool,

@@ -1,6 +1,7 @@
 //! The appends of one produce request on the owning shard: validation, offset assignment, the journal write
 //! and the wait for acknowledgement.
 
+use std::collections::BTreeSet;
 use std::future::Future;
 use std::rc::Rc;
 use std::time::Duration;
@@ -138,14 +139,16 @@ pub(super) fn try_append<H: AppendHost>(
     let now_ms = host.wall_clock_ms();
     let mut results = Few::with_capacity(appends.len());
     let mut pending = PendingAcks::following_leader_change();
+    let mut deferred_ids: BTreeSet<_> = deferred.iter().map(|earlier| earlier.append.id).collect();
     for (index, append) in appends.iter().enumerate() {
-        if is_blocked(append.id) || deferred.iter().any(|earlier| earlier.append.id == append.id) {
+        if is_blocked(append.id) || deferred_ids.contains(&append.id) {
             deferred.push(Deferred { index, append: append.clone() });
             results.push(Err(AppendFailure::new(ErrorCode::KAFKA_STORAGE_ERROR)));
             continue;
         }
         let mut defer = |validated| {
             let validation = Some(Box::new(Ok(validated)));
+            deferred_ids.insert(append.id);
             deferred.push(Deferred { index, append: PartitionAppend { validation, ..append.clone() } });
         };
         let stage = || append_one(host, append, options, now_ms, &mut defer);
