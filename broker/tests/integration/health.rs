@@ -55,6 +55,19 @@ fn the_check_the_console_and_the_metrics_agree() {
 }
 
 #[test]
+fn the_check_names_the_lost_quorum_on_the_last_running_broker() {
+    let mut cluster = RunningCluster::start(3, &SETTINGS);
+    brokerctl(cluster.node(1), "cluster --wait 60", "");
+    brokerctl(cluster.node(1), "topic create t --partitions 3 --replication-factor 3", "");
+    cluster.kill(2);
+    cluster.kill(3);
+    wait_until(|| cluster.node(1).http_get("/health/ready").0 == 503);
+    let (code, error) =
+        try_brokerctl(cluster.node(1), "--timeout 2 cluster --check --verbose", "").unwrap_err();
+    assert!(code == 1 && error.contains("the metadata quorum has no leader"), "{error}");
+}
+
+#[test]
 fn a_new_cluster_and_its_rolling_restart_log_no_warnings() {
     // A node that a busy machine stalls for a whole session is rightly fenced, with a warning.
     let timeouts = ["broker_session_timeout_ms=30000", "shutdown_timeout_ms=30000"];

@@ -13,8 +13,10 @@ pub const RETRY_BACKOFF: Duration = Duration::from_millis(100);
 /// Client settings.
 #[derive(Debug, Clone)]
 pub struct Config {
-    /// Sent as `client.id` and as the client software name.
+    /// Sent as `client.id`.
     pub client_id: &'static str,
+    /// Sent in ApiVersions, which allows only letters, digits, `-` and `.`.
+    pub software_name: &'static str,
     /// `host:port` of the brokers to contact first. Empty entries are ignored.
     pub bootstrap: Vec<String>,
     /// SASL credentials, if the listener requires them.
@@ -33,6 +35,7 @@ impl Config {
     pub fn new(client_id: &'static str, bootstrap: Vec<String>, timeout: Duration) -> Config {
         Config {
             client_id,
+            software_name: client_id,
             bootstrap,
             credentials: None,
             request_timeout: timeout,
@@ -109,6 +112,11 @@ impl<T: Transport> Client<T> {
             Some(connection) => Ok(connection),
             None => Ok(self.pool.adopt(Connection::open(&self.transport, &self.config, address).await?)),
         }
+    }
+
+    /// Closes idle connections, and keeps the cached addresses.
+    pub fn close_idle(&self) {
+        self.pool.clear();
     }
 
     /// Closes idle connections and discards the cached broker addresses and coordinators. The addresses

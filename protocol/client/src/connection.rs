@@ -49,6 +49,8 @@ pub struct Connection<S> {
     versions: Versions,
     finalized_features: BTreeMap<String, i16>,
     correlation_id: i32,
+    /// The API keys of the previous and the current request.
+    last_keys: [Option<i16>; 2],
     response: Bytes,
     /// False from when a request is sent until its response has been read, so that it stays false after an
     /// I/O error or a cancellation. Also false after a failed re-authentication.
@@ -68,7 +70,7 @@ impl<S: Stream> Connection<S> {
         let stream = transport.connect(address, config.request_timeout).await?;
         let route = Route { stream, peer: address.to_owned(), versions: Versions::default() };
         let mut connection = Connection::from_route(route, config);
-        connection.negotiate().await?;
+        connection.negotiate(config.software_name).await?;
         if let Some(credentials) = &config.credentials {
             connection.renewal = connection.authenticate(credentials).await?;
         }
@@ -84,6 +86,7 @@ impl<S: Stream> Connection<S> {
             versions: route.versions,
             finalized_features: BTreeMap::new(),
             correlation_id: 0,
+            last_keys: [None; 2],
             response: Bytes::new(),
             is_usable: true,
             has_credentials: config.credentials.is_some(),
@@ -222,8 +225,8 @@ impl<S: Stream> Connection<S> {
         ClientError::Protocol { address: self.address.clone(), reason: reason.to_string() }
     }
 
-    async fn negotiate(&mut self) -> Result<(), ClientError> {
-        self.write(&api_versions_request(self.client_id), API_VERSIONS_VERSION).await?;
+    async fn negotiate(&mut self, software_name: &str) -> Result<(), ClientError> {
+        self.write(&api_versions_request(software_name), API_VERSIONS_VERSION).await?;
         self.read(self.timeout).await?;
         let body = &self.response[CORRELATION_ID_BYTES..];
         let response = ApiVersionsResponse::decode(&mut Decoder::new(body), API_VERSIONS_VERSION)
@@ -242,6 +245,7 @@ impl<S: Stream> Connection<S> {
 
     async fn write<'m, M: Request<'m>>(&mut self, request: &M, version: i16) -> Result<(), ClientError> {
         self.correlation_id = self.correlation_id.wrapping_add(1);
+        self.last_keys = [self.last_keys[1], Some(M::KEY)];
         let frame = frame::encode_request(self.correlation_id, Some(self.client_id), request, version)
             .map_err(|error| ClientError::Unencodable { api: M::NAME, reason: error.to_string() })?;
         self.is_usable = false;
@@ -255,6 +259,9 @@ impl<S: Stream> Connection<S> {
             let reason =
                 match self.correlation_id == CORRELATION_ID_AFTER_API_VERSIONS && !self.has_credentials {
                     true => "closed by peer; the listener may require SASL authentication",
+                    false if self.last_keys[0] == Some(MetadataRequest::KEY) => {
+                        "closed by peer; the broker may have lost the metadata quorum and all other brokers"
+                    }
                     false => "closed by peer",
                 };
             *source = io::Error::new(io::ErrorKind::UnexpectedEof, reason);

@@ -4,6 +4,8 @@ set -euo pipefail
 
 tool=${0##*/}
 connection=()
+# The console tools' --command-config, and the connection settings among their properties.
+config_file='' connection_properties=''
 # Init containers rely on Kafka's tools waiting for the broker, for default.api.timeout.ms.
 timeout_seconds=60
 # Users for the next start. The directory is in memory, and writable even if the root file system is not.
@@ -39,6 +41,8 @@ take() {
   arguments=("${arguments[@]:1}")
 }
 
+take_number() { take; [[ $value =~ ^(-1|0|[1-9][0-9]{0,18})$ ]] || fail "$name requires a number"; }
+
 connection_option() {
   case $1 in
     --bootstrap-server | -b) take; connection+=(--bootstrap "$(sed -E 's|[[:alnum:]_-]+://||g' <<<"$value")") ;;
@@ -61,17 +65,25 @@ boolean() {
   [[ ${value,,} == false ]] || echo true
 }
 
-# Stores a property in the tool's `client` map, if it is one of its `client_settings`.
+# Stores one of the tool's `client_settings` in its `client` map, or a connection setting. Ignores tuning.
 take_client_property() {
   take_property
-  [[ " ${client_settings[*]} " == *" $key "* ]] ||
-    unsupported "the client property $key" "use ${client_settings[*]}, or --command-config for security settings"
-  client[$key]=$value
+  case $key in
+    bootstrap.servers | security.protocol | sasl.* | ssl.*) connection_properties+="$key=${value//\\/\\\\}"$'\n' ;;
+    batch.size | linger.ms | buffer.memory | max.request.size | max.in.flight.requests.per.connection | retries | compression.*.level) ;;
+    fetch.* | max.partition.fetch.bytes | max.poll.* | auto.commit.interval.ms | heartbeat.interval.ms | client.rack | group.protocol) ;;
+    request.timeout.ms | delivery.timeout.ms | session.timeout.ms | default.api.timeout.ms | max.block.ms | *.backoff.ms | *.backoff.max.ms) ;;
+    metadata.max.* | connections.max.idle.ms | socket.connection.setup.* | send.buffer.bytes | receive.buffer.bytes | client.dns.lookup) ;;
+    *)
+      [[ " ${client_settings[*]} " == *" $key "* ]] || unsupported "the client property $key" "see --help"
+      client[$key]=$value ;;
+  esac
 }
 
 # brokerctl reads only the connection settings of a file, so the `client_settings` are read here. Properties take precedence.
 take_client_config() {
-  connection_option --command-config
+  take
+  config_file=$value
   [[ -f $value && -r $value ]] || fail "$value is not a readable regular file"
   for key in "${client_settings[@]}"; do
     [[ -n ${client[$key]:-} ]] ||
@@ -79,12 +91,17 @@ take_client_config() {
   done
 }
 
+exec_ctl() {
+  [[ -n $connection_properties ]] || exec brokerctl "${connection[@]}" ${config_file:+"--command-config=$config_file"} "$@"
+  exec brokerctl "${connection[@]}" --command-config <(cat -- "${config_file:-/dev/null}"; printf '\n\n%s' "$connection_properties") "$@"
+}
+
 # Runs brokerctl, and retries while no broker is reachable (exit code 3).
 ctl() {
   local status errors
   while :; do
     status=0
-    { errors=$(brokerctl "${connection[@]}" --timeout $((timeout_seconds > SECONDS ? timeout_seconds - SECONDS : 1)) "$@" 2>&1 >&3) || status=$?; } 3>&1
+    { errors=$(exec_ctl --timeout $((timeout_seconds > SECONDS ? timeout_seconds - SECONDS : 1)) "$@" 2>&1 >&3) || status=$?; } 3>&1
     ((status == 3 && SECONDS < timeout_seconds)) || break
     sleep 0.5
   done

@@ -98,7 +98,7 @@ impl<T: Transport> Client<T> {
     /// The features that a broker supports, sorted by name.
     pub async fn features(&self) -> Result<Vec<Feature>, ClientError> {
         let mut connection = self.any().await?;
-        let response = connection.call(&api_versions_request(self.config().client_id)).await?;
+        let response = connection.call(&api_versions_request(self.config().software_name)).await?;
         let features = response.supported_features.iter().map(|feature| {
             let finalized =
                 response.finalized_features.iter().find(|finalized| finalized.name == feature.name);

@@ -69,6 +69,13 @@ impl Client {
         Client(kafka_client::Client::new(BlockingTransport::new(connector), config))
     }
 
+    /// The same client with another `client.id`, which is leaked.
+    #[must_use]
+    pub(crate) fn with_client_id(self, id: &str) -> Client {
+        let config = Config { client_id: id.to_owned().leak(), ..self.0.config().clone() };
+        Client(kafka_client::Client::new(self.0.transport().clone(), config))
+    }
+
     /// The request timeout.
     pub fn timeout(&self) -> Duration {
         self.0.config().request_timeout
@@ -77,6 +84,11 @@ impl Client {
     /// See [`kafka_client::Client::any`].
     pub fn any(&mut self) -> Result<Connection, ClientError> {
         block_on(self.0.any()).map(Connection)
+    }
+
+    /// See [`kafka_client::Client::close_idle`].
+    pub(crate) fn close_idle(&mut self) {
+        self.0.close_idle();
     }
 
     /// See [`kafka_client::Client::reset`].

@@ -12,6 +12,7 @@ use crate::socket::Socket;
 
 const MAX_RESPONSE_BYTES: usize = 128 << 20;
 
+#[derive(Clone)]
 pub(crate) struct BlockingTransport {
     connector: Connector,
     origin: Instant,

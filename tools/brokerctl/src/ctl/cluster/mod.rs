@@ -214,6 +214,11 @@ fn describe(
         Err(error) if error.is_retriable() => (None, true),
         outcome => (outcome?, false),
     };
+    let lacks_controller = lacks_controller || quorum.as_ref().is_some_and(|quorum| quorum.leader < 0);
+    if lacks_controller {
+        // An isolated broker closes the connection after its Metadata response.
+        client.close_idle();
+    }
     let brokers: Vec<Broker> = description
         .brokers
         .into_iter()
@@ -251,9 +256,15 @@ fn describe(
     let cluster = Cluster {
         id: description.id,
         controller: description.controller,
-        lacks_controller: lacks_controller || quorum.as_ref().is_some_and(|quorum| quorum.leader < 0),
+        lacks_controller,
         quorum,
-        broker_problems: BrokerProblems::collect(&mut client, &brokers, &topics, &log_dirs)?,
+        broker_problems: BrokerProblems::collect(
+            &mut client,
+            &brokers,
+            &topics,
+            &log_dirs,
+            lacks_controller,
+        )?,
         partitions: shown,
         features,
         log_dirs,

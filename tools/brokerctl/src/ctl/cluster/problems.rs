@@ -45,6 +45,7 @@ impl BrokerProblems {
         brokers: &[Broker],
         topics: &[Topic],
         log_dirs: &[LogDir],
+        lacks_controller: bool,
     ) -> Result<BrokerProblems, ClientError> {
         let authorization_error =
             check_all_visible(client, topics, log_dirs).err().map(|error| error.to_string());
@@ -58,6 +59,8 @@ impl BrokerProblems {
                 Err(error) if error.code() == Some(ErrorCode::CLUSTER_AUTHORIZATION_FAILED) => {
                     broker_problems.authorization_error = Some(error.to_string());
                 }
+                // Without a controller, a broker that is down stays unfenced.
+                Err(error) if lacks_controller && error.is_retriable() => continue,
                 rejection => {
                     broker_problems.strays.extend(client.stray_partitions(id)?.map(|count| (id, count)));
                     broker_problems

@@ -98,6 +98,9 @@ pub(crate) struct ConsumeArgs {
     /// Text to print for a null key or value
     #[arg(long, value_parser = unescape, default_value = "", value_name = "TEXT")]
     null: std::vec::Vec<u8>,
+    /// Client id, which quotas and the connection list use
+    #[arg(long, value_name = "ID", default_value = "brokerctl")]
+    client_id: String,
 }
 
 /// Kafka's `isolation.level`.
@@ -140,7 +143,7 @@ pub(crate) fn run(args: &ConsumeArgs, global: &GlobalArgs, out: &mut dyn Write) 
     if args.topics.len() > 1 && !args.partition.is_empty() {
         return Err(CtlError::Usage("--partition requires a single topic".to_owned()));
     }
-    let mut client = global.client()?;
+    let mut client = global.client()?.with_client_id(&args.client_id);
     let mut topics = BTreeMap::new();
     for name in &args.topics {
         topics.insert(name.clone(), client.topic(name, false)?);

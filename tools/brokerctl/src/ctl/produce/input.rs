@@ -41,7 +41,7 @@ fn parse_line(args: &ProduceArgs, line: &[u8]) -> Result<InputRecord, String> {
     let (headers, line) = match &args.header_separator {
         Some(separator) => {
             let (headers, rest) = split(line, separator).ok_or("missing header separator")?;
-            (parse_headers(headers)?, rest)
+            (parse_headers(headers, &args.header_key_separator)?, rest)
         }
         None => (Vec::new(), line),
     };
@@ -74,10 +74,14 @@ fn split<'a>(line: &'a [u8], separator: &[u8]) -> Option<(&'a [u8], &'a [u8])> {
 }
 
 /// Parses `name=value,name=value`. Empty input yields no headers.
-fn parse_headers(text: &[u8]) -> Result<Vec<Header>, String> {
-    let header = |text: &[u8]| match split(text, b"=") {
+fn parse_headers(text: &[u8], separator: &[u8]) -> Result<Vec<Header>, String> {
+    let header = |text: &[u8]| match split(text, separator) {
         Some((name, value)) => Ok((name.to_vec(), Some(value.to_vec()))),
-        None => Err(format!("invalid header '{}': expected name=value", String::from_utf8_lossy(text))),
+        None => Err(format!(
+            "invalid header '{}': expected name{}value",
+            String::from_utf8_lossy(text),
+            String::from_utf8_lossy(separator)
+        )),
     };
     text.split(|byte| *byte == b',').filter(|text| !text.is_empty()).map(header).collect()
 }
@@ -108,6 +112,8 @@ mod tests {
         assert_eq!((input.key, input.value), (bytes("k"), bytes("v:w")));
         let names: Vec<_> = input.headers.iter().map(|(name, _)| String::from_utf8_lossy(name)).collect();
         assert_eq!(names, ["all", "a", "b"]);
+        let input = read(r"--header-separator \t --header-key-separator :", "a:x=y\tv").expect("read");
+        assert_eq!(input.headers, [(b"a".to_vec(), bytes("x=y"))]);
         assert!(read("-K :", "plain").is_err_and(|reason| reason.contains("missing key separator ':'")));
         assert!(read(r"--header-separator \t", "none").is_err());
         assert!(read(r"--header-separator \t", "broken\tv").is_err_and(|reason| reason.contains("'broken'")));

@@ -78,6 +78,9 @@ pub(crate) struct ProduceArgs {
     /// Parse the text before this separator in each line as headers (name=value,name=value)
     #[arg(long, value_name = "SEPARATOR", value_parser = separator)]
     header_separator: Option<std::vec::Vec<u8>>,
+    /// With --header-separator, the text between a header's name and value
+    #[arg(long, value_name = "SEPARATOR", value_parser = separator, default_value = "=", requires = "header_separator")]
+    header_key_separator: std::vec::Vec<u8>,
     /// Parse each line as a JSON object with value, key, headers, partition and timestamp, as printed by
     /// 'consume --json' or 'kcat -J'
     #[arg(long, conflicts_with_all = ["key_separator", "key", "header_separator", "null", "null_empty"])]
@@ -112,6 +115,9 @@ pub(crate) struct ProduceArgs {
     /// broker allows it]
     #[arg(long)]
     idempotent: bool,
+    /// Client id, which quotas and the connection list use
+    #[arg(long, value_name = "ID", default_value = "brokerctl")]
+    client_id: String,
 }
 
 fn separator(text: &str) -> Result<Vec<u8>, String> {
@@ -142,7 +148,7 @@ pub(crate) fn run(
             &mut file
         }
     };
-    let mut client = global.client()?;
+    let mut client = global.client()?.with_client_id(&args.client_id);
     let has_schema = [args.key_type, args.value_type].map(|encoding| encoding == Encoding::Schema);
     let encoder = Encoder::new(&mut client, &args.topic, &args.schemas, has_schema)?;
     let (topic, is_new) = resolve_topic(&mut client, args)?;
