@@ -106,7 +106,11 @@ fn open_account(caller: Caller) -> Result<Caller, Response> {
 
 /// Authenticates and admits a request to the registry or the proxy.
 pub async fn admit(admin: &Admin, request: &Request, port: Port) -> Result<Caller, Response> {
-    open_account(identify(admin, request, port).await?)
+    let caller = identify(admin, request, port).await?;
+    if let Some(connection) = &request.channel.listed {
+        connection.principal.get_or_init(|| caller.session.principal.clone());
+    }
+    open_account(caller)
 }
 
 async fn identify(admin: &Admin, request: &Request, port: Port) -> Result<Caller, Response> {

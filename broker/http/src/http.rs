@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 use std::str::FromStr;
 use std::sync::Arc;
 
+use broker_server::net::service_connections::ServiceConnection;
 use bytes::Bytes;
 use futures::stream::{self, LocalBoxStream};
 use futures::{FutureExt, StreamExt};
@@ -25,13 +26,15 @@ pub fn spawn(task: impl Future<Output = ()> + 'static) {
     tokio::task::spawn_local(task.boxed_local());
 }
 
-/// The TLS state of a connection.
+/// The state of a connection.
 #[derive(Debug, Clone, Default)]
 pub struct Channel {
     /// False for plain HTTP.
     pub is_encrypted: bool,
     /// The client's verified certificate, in DER.
     pub certificate: Option<Arc<[u8]>>,
+    /// The entry in the connection list, which omits the admin port.
+    pub(crate) listed: Option<Arc<ServiceConnection>>,
 }
 
 /// A response whose body may be a stream.

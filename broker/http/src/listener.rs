@@ -3,12 +3,15 @@
 use std::convert::Infallible;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
+use std::os::fd::AsRawFd;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use broker_runtime::clock::monotonic_ms;
 use broker_runtime::{RecentMap, descriptors};
+use broker_server::net::service_connections::Registration;
 use coord::security::rate::Rate;
 use futures::{FutureExt, TryStreamExt};
 use http_body_util::{Either, StreamBody};
@@ -22,6 +25,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::mpsc;
 use tokio_rustls::TlsAcceptor;
+use tokio_rustls::rustls::CipherSuite;
 
 use crate::access::Port;
 use crate::dispatch::{self, Handler, IncomingRequest, Job, Output};
@@ -153,17 +157,18 @@ impl Listener {
     }
 
     /// Detects TLS from the first byte, and performs the handshake.
-    async fn open(&self, stream: TcpStream) -> io::Result<(Box<dyn Socket>, Channel)> {
+    async fn open(&self, stream: TcpStream) -> io::Result<(Box<dyn Socket>, Channel, Option<CipherSuite>)> {
         let mut first = [0];
         stream.peek(&mut first).await?;
         let Some(config) = self.admin.link.tls().filter(|_| first == [TLS_HANDSHAKE]) else {
-            return Ok((Box::new(stream), Channel::default()));
+            return Ok((Box::new(stream), Channel::default(), None));
         };
         let mut stream = TlsAcceptor::from(config).accept(stream).await?;
         stream.get_mut().1.set_buffer_limit(Some(TLS_SEND_BUFFER_BYTES));
         let certificate =
             stream.get_ref().1.peer_certificates().and_then(<[_]>::first).map(|der| der[..].into());
-        Ok((Box::new(stream), Channel { is_encrypted: true, certificate }))
+        let cipher = stream.get_ref().1.negotiated_cipher_suite().map(|suite| suite.suite());
+        Ok((Box::new(stream), Channel { is_encrypted: true, certificate, listed: None }, cipher))
     }
 
     async fn serve(&self, stream: TcpStream, peer: SocketAddr) -> io::Result<()> {
@@ -171,7 +176,11 @@ impl Listener {
         let _ = SockRef::from(&stream).set_tcp_user_timeout(Some(self.idle_timeout()));
         let _ = SockRef::from(&stream).set_tcp_notsent_lowat(UNSENT_BYTES_MAX);
         let _ = stream.set_nodelay(true);
-        let (mut socket, channel) = tokio::time::timeout(TIMEOUT, self.open(stream)).await??;
+        let descriptor = stream.as_raw_fd();
+        let (mut socket, mut channel, cipher) = tokio::time::timeout(TIMEOUT, self.open(stream)).await??;
+        let registration = (self.port != Port::Admin)
+            .then(|| Registration::new(self.port.client_id(), descriptor, peer, cipher));
+        channel.listed = registration.as_ref().map(|registration| Arc::clone(&registration.connection));
         let service = service_fn(|request| {
             self.handle(request, peer, &channel).map(|(response, stream)| {
                 let mut response = response.into_hyper().map(Either::Left);
@@ -187,6 +196,7 @@ impl Listener {
         // Otherwise hyper may copy a response, which would release its memory charge early.
         server.writev(true);
         server.serve_connection(TokioIo::new(&mut socket), service).await.map_err(io::Error::other)?;
+        drop(registration);
         tokio::time::timeout(LINGER, discard_input(socket)).await?
     }
 

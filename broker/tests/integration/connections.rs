@@ -1,5 +1,6 @@
 //! Tests of the list of client connections, in `brokerctl` and the console.
 
+use std::io::{Read, Write};
 use std::net::TcpStream;
 
 use brokerctl::client::{Client as Operator, Connection, ConnectionQuery, Connector};
@@ -16,9 +17,11 @@ use crate::client::Client;
 use crate::harness::brokerctl::{brokerctl, json, try_brokerctl};
 use crate::harness::cluster::RunningCluster;
 use crate::harness::http::get;
+use crate::harness::service::{HTTP_PORTS, Service};
 use crate::harness::{DEADLINE, RunningBroker, wait_until};
 use crate::security::{self, anonymous_acl, sasl_address};
 use crate::tls::{authority, certificate, temp_dir, write_private};
+use crate::znodes;
 
 /// A connection with its own client id, which counts its traffic.
 struct Application {
@@ -90,6 +93,46 @@ fn client_ids(broker: &RunningBroker, options: &str) -> Vec<String> {
     let list = json(broker, &format!("connection list {options}"));
     let rows = list["connections"].as_array().expect("a list").iter();
     rows.map(|row| row["client_id"].as_str().expect("text").to_owned()).collect()
+}
+
+#[test]
+fn http_and_zookeeper_clients_are_listed_while_they_are_connected() {
+    let flags = [["--set", HTTP_PORTS[0]], ["--set", HTTP_PORTS[1]], znodes::ZOOKEEPER_FLAGS];
+    let broker = RunningBroker::start(&flags.concat());
+    let list = |service: &str| json(&broker, &format!("connection list --client-id {service}"));
+    for (port, service, path) in
+        [("schema_registry", "schema-registry", "/subjects"), ("http_proxy", "http-proxy", "/topics")]
+    {
+        let address = Service::new(&broker, port).address;
+        let mut stream = TcpStream::connect(address).unwrap();
+        let request = format!("GET {path} HTTP/1.1\r\nHost: {address}\r\n\r\n");
+        stream.write_all(request.as_bytes()).unwrap();
+        stream.read_exact(&mut [0]).unwrap();
+        let row = list(service)["connections"][0].clone();
+        assert_eq!(row["address"], stream.local_addr().unwrap().to_string());
+        assert_eq!((&row["listener"], &row["principal"]), (&json!(service), &json!("User:ANONYMOUS")));
+        assert_eq!(row["received_bytes"], request.len());
+        wait_until(|| list(service)["connections"][0]["sent_bytes"].as_u64() > Some(0));
+        drop(stream);
+        wait_until(|| list(service)["total"] == 0);
+    }
+    let session = znodes::connect(&broker);
+    assert_eq!(list("zookeeper")["total"], 1);
+    drop(session);
+    wait_until(|| list("zookeeper")["total"] == 0);
+}
+
+#[test]
+fn produce_and_consume_send_the_given_client_id() {
+    let broker = RunningBroker::start(&[]);
+    brokerctl(&broker, "produce t --client-id my_app", "first\n");
+    std::thread::scope(|scope| {
+        let consumer =
+            scope.spawn(|| brokerctl(&broker, "consume t --follow --count 2 --client-id my_reader", ""));
+        wait_until(|| client_ids(&broker, "--topic t --search brokerctl") == ["my_reader"]);
+        brokerctl(&broker, "produce t", "second\n");
+        assert_eq!(consumer.join().unwrap(), "first\nsecond\n");
+    });
 }
 
 #[test]

@@ -2,7 +2,6 @@
 
 use kafka_client::ConnectionQuery;
 use protocol::client::connections::{CONNECTIONS_MAX, ConnectionOrder};
-use serde_json::{Value, json};
 
 use broker_http::http::{Request, Response};
 use broker_http::kafka::Operator;
@@ -29,24 +28,5 @@ pub(crate) async fn list(operator: Operator<'_>, request: &Request) -> Result<Re
         return Err(Response::error(404, format!("broker {id} does not exist")));
     }
     let list = operator.client().connections(&brokers, query).await?;
-    let items = list.connections.iter().map(|(broker, row)| {
-        json!({
-            "broker": broker, "address": row.address, "listener": row.listener,
-            "principal": row.principal, "sasl_mechanism": row.sasl_mechanism, "client_id": row.client_id,
-            "software_name": row.software_name, "software_version": row.software_version,
-            "tls_version": row.tls_version, "tls_cipher": row.tls_cipher,
-            "age_ms": row.age_ms, "idle_ms": row.idle_ms,
-            "received_bytes": row.received_bytes, "sent_bytes": row.sent_bytes,
-            "throttled_ms": row.throttled_ms, "is_throttled": row.is_throttled,
-            "produced_topics": row.produced_topics, "consumed_topics": row.consumed_topics,
-            "has_more_topics": row.has_more_topics,
-        })
-    });
-    let missing = list.missing_brokers.iter().map(|(id, reason)| json!({ "broker": id, "reason": reason }));
-    Ok(Response::json(&json!({
-        "items": Value::from_iter(items),
-        "total": list.total,
-        "omitted": list.omitted(),
-        "missing_brokers": Value::from_iter(missing),
-    })))
+    Ok(Response::json(&list.to_json("items")))
 }

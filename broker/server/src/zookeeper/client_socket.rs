@@ -3,6 +3,8 @@
 use std::cell::RefCell;
 use std::future::poll_fn;
 use std::io;
+use std::net::SocketAddr;
+use std::os::fd::AsRawFd;
 use std::rc::Rc;
 use std::task::{Context, Poll};
 
@@ -12,6 +14,8 @@ use broker_transport::net::send::SendQueue;
 use broker_transport::net::socket;
 use broker_transport::net::tls::{Tls, encrypt};
 use bytes::Bytes;
+
+use crate::net::service_connections::Registration;
 
 /// The maximum size of one read.
 const RECEIVE_BYTES: usize = 64 << 10;
@@ -40,6 +44,12 @@ impl ClientSocket {
     /// The client's verified certificate.
     pub(crate) fn certificate(&self) -> Option<Vec<u8>> {
         self.tls.as_ref()?.borrow().certificate().map(<[u8]>::to_vec)
+    }
+
+    /// Adds the client to the connection list.
+    pub(crate) fn register(&self, peer: SocketAddr) -> Registration {
+        let cipher = self.tls.as_ref().and_then(|tls| tls.borrow().cipher());
+        Registration::new("zookeeper", self.stream.borrow().as_raw_fd(), peer, cipher)
     }
 
     /// Appends the next plaintext to `buffer`; a TLS handshake yields none. Returns false if the connection

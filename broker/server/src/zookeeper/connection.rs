@@ -218,7 +218,7 @@ async fn receive_loop(
                     shard,
                     id,
                     peer,
-                    connection,
+                    client,
                     connect_to_tree(shard, &frames[LENGTH_BYTES..]).await?,
                 ));
                 filter.connect(split_frame(&mut frames), client.certificate().as_deref(), is_private);

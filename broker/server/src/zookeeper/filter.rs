@@ -7,6 +7,7 @@ use std::rc::Rc;
 use broker_engine::znodes::connection::{Sink, ZnodeConnection};
 use broker_engine::znodes::leader::ConnectionEvent;
 use bytes::Bytes;
+use coord::security::Principal;
 use coord::znode::{ConnectionId, Delivery, Identity};
 use protocol::zookeeper::{
     ConnectRequest, ConnectResponse, ErrorCode, LENGTH_BYTES, OpCode, Reader, ReplyHeader, Request,
@@ -15,8 +16,10 @@ use protocol::zookeeper::{
 use storage::data_dir::FormatVersion;
 
 use super::chroots::Router;
+use super::client_socket::ClientSocket;
 use super::connection::Upstream;
 use super::login::{self, Sasl};
+use crate::net::service_connections::Registration;
 use crate::shard::Shard;
 
 /// The authentication and routing state of one connection.
@@ -25,6 +28,7 @@ pub(super) struct RequestFilter {
     id: ConnectionId,
     peer: SocketAddr,
     connection: Rc<ZnodeConnection>,
+    registration: Registration,
     upstream: Upstream,
     /// None if the port does not offer SASL.
     sasl: Option<Sasl>,
@@ -36,7 +40,7 @@ impl RequestFilter {
         shard: &Rc<Shard>,
         id: ConnectionId,
         peer: SocketAddr,
-        connection: &Rc<ZnodeConnection>,
+        client: &ClientSocket,
         upstream: Upstream,
     ) -> RequestFilter {
         upstream.send(shard, id, ConnectionEvent::Connected(peer, None));
@@ -45,7 +49,8 @@ impl RequestFilter {
             shard: Rc::clone(shard),
             id,
             peer,
-            connection: Rc::clone(connection),
+            connection: Rc::clone(&client.connection),
+            registration: client.register(peer),
             upstream,
             sasl,
             router: None,
@@ -152,6 +157,7 @@ impl RequestFilter {
         {
             return self.reject("ZooKeeper authentication requires format version 2; see docs/upgrade.md");
         }
+        self.registration.connection.principal.get_or_init(|| Principal::user(&identity.id));
         self.upstream.send(&self.shard, self.id, ConnectionEvent::Authenticated(identity));
     }
 

@@ -2,7 +2,8 @@
 //!
 //! - `accept`: one accept task per listener and shard;
 //! - `connection`: the task of one connection, which sends responses in request order;
-//! - `activity`: its counters, client id and topics, for operators;
+//! - `activity`: its counters, client id and topics, for operators; `service_connections`: the same for
+//!   HTTP and ZooKeeper clients;
 //! - `frames`: splits received bytes into frames, within the memory budget;
 //! - `shared_buffers`: receive buffers for small requests, and buffers for encrypted responses;
 //! - `linger`: closed connections with zero-copy sends still in progress;
@@ -18,6 +19,7 @@ mod frames;
 mod linger;
 mod migration;
 pub mod per_ip;
+pub mod service_connections;
 mod shared_buffers;
 pub mod table;
 #[cfg(test)]

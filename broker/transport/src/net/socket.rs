@@ -1,7 +1,7 @@
 //! System calls on sockets. None of them blocks.
 
 use std::io::{self, IoSlice};
-use std::os::fd::{AsRawFd, BorrowedFd, OwnedFd};
+use std::os::fd::{AsRawFd, BorrowedFd, OwnedFd, RawFd};
 use std::task::{Context, Poll};
 
 use broker_runtime::TcpStream;
@@ -160,6 +160,40 @@ pub fn shutdown_write(socket: &impl AsRawFd) {
 /// Shuts down both directions. Queued data is still delivered, and the descriptor stays open.
 pub fn shutdown(socket: &impl AsRawFd) {
     let _ = SockRef::from(&borrow(socket)).shutdown(std::net::Shutdown::Both);
+}
+
+/// The kernel's counters of a TCP connection.
+#[derive(Debug, Default)]
+pub struct Traffic {
+    pub received_bytes: u64,
+    /// The bytes that the peer has acknowledged.
+    pub sent_bytes: u64,
+    /// The time since data was last received.
+    pub idle_ms: u32,
+}
+
+/// Reads `TCP_INFO`. Returns zeros if that fails.
+pub fn traffic(socket: RawFd) -> Traffic {
+    /// The start of Linux's `struct tcp_info`; libc's definition lacks the byte counters.
+    #[repr(C)]
+    #[derive(Default)]
+    struct TcpInfo {
+        _before: [u32; 13],
+        last_data_recv: u32,
+        _between: [u32; 16],
+        bytes_acked: u64,
+        bytes_received: u64,
+    }
+    let (mut info, mut length) = (TcpInfo::default(), size_of::<TcpInfo>() as libc::socklen_t);
+    // SAFETY: the kernel writes at most `length` bytes to `info`, for which all values are valid.
+    unsafe {
+        libc::getsockopt(socket, libc::IPPROTO_TCP, libc::TCP_INFO, (&raw mut info).cast(), &raw mut length)
+    };
+    Traffic {
+        received_bytes: info.bytes_received,
+        sent_bytes: info.bytes_acked,
+        idle_ms: info.last_data_recv,
+    }
 }
 
 /// Aborts the connection and discards unsent data. The descriptor stays open, so that its error queue can be

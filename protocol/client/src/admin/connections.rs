@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use protocol::ErrorCode;
 use protocol::client::connections::ConnectionOrder;
 use protocol::messages::describe_connections::{DescribeConnectionsRequest, DescribedConnection};
+use serde_json::{Value, json};
 
 use crate::fan_out::{BrokerResult, fan_out};
 use crate::{Client, ClientError, Transport, check};
@@ -39,6 +40,29 @@ impl ConnectionList {
     /// The number of matching connections beyond the limit.
     pub fn omitted(&self) -> usize {
         self.total.saturating_sub(self.connections.len())
+    }
+
+    /// The JSON of `brokerctl` and the console, with the connections in the field `rows_field`.
+    pub fn to_json(&self, rows_field: &str) -> Value {
+        let connections = self.connections.iter().map(|(broker, row)| {
+            json!({
+                "broker": broker, "address": row.address, "listener": row.listener,
+                "principal": row.principal, "sasl_mechanism": row.sasl_mechanism, "client_id": row.client_id,
+                "software_name": row.software_name, "software_version": row.software_version,
+                "tls_version": row.tls_version, "tls_cipher": row.tls_cipher,
+                "age_ms": row.age_ms, "idle_ms": row.idle_ms,
+                "received_bytes": row.received_bytes, "sent_bytes": row.sent_bytes,
+                "throttled_ms": row.throttled_ms, "is_throttled": row.is_throttled,
+                "produced_topics": row.produced_topics, "consumed_topics": row.consumed_topics,
+                "has_more_topics": row.has_more_topics,
+            })
+        });
+        let missing =
+            self.missing_brokers.iter().map(|(id, reason)| json!({ "broker": id, "reason": reason }));
+        json!({
+            rows_field: Value::from_iter(connections), "total": self.total, "omitted": self.omitted(),
+            "missing_brokers": Value::from_iter(missing),
+        })
     }
 }
 

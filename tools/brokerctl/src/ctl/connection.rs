@@ -7,7 +7,6 @@ use std::time::Duration;
 use clap::{Args, Subcommand};
 use protocol::client::connections::{CONNECTIONS_MAX, ConnectionOrder};
 use protocol::messages::describe_connections::DescribedConnection;
-use serde_json::{Value, json};
 
 use super::output::safe_line;
 use super::table::{bytes_text, cell, count_text, write_table};
@@ -74,31 +73,10 @@ pub(crate) fn run(
     };
     let list = client.connections(&brokers, query)?;
     match global.json {
-        true => writeln!(out, "{}", to_json(&list)),
+        true => writeln!(out, "{}", list.to_json("connections")),
         false => write(&list, out),
     }
     .map_err(CtlError::stdout)
-}
-
-fn to_json(list: &ConnectionList) -> Value {
-    let connections = list.connections.iter().map(|(broker, row)| {
-        json!({
-            "broker": broker, "address": row.address, "listener": row.listener,
-            "principal": row.principal, "sasl_mechanism": row.sasl_mechanism, "client_id": row.client_id,
-            "software_name": row.software_name, "software_version": row.software_version,
-            "tls_version": row.tls_version, "tls_cipher": row.tls_cipher,
-            "age_ms": row.age_ms, "idle_ms": row.idle_ms,
-            "received_bytes": row.received_bytes, "sent_bytes": row.sent_bytes,
-            "throttled_ms": row.throttled_ms, "is_throttled": row.is_throttled,
-            "produced_topics": row.produced_topics, "consumed_topics": row.consumed_topics,
-            "has_more_topics": row.has_more_topics,
-        })
-    });
-    let missing = list.missing_brokers.iter().map(|(id, reason)| json!({ "broker": id, "reason": reason }));
-    json!({
-        "connections": Value::from_iter(connections), "total": list.total, "omitted": list.omitted(),
-        "missing_brokers": Value::from_iter(missing),
-    })
 }
 
 fn write(list: &ConnectionList, out: &mut dyn Write) -> io::Result<()> {

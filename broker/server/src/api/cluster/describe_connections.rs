@@ -1,8 +1,8 @@
-//! DescribeConnections (key 20050): the connections to this broker's Kafka listeners.
+//! DescribeConnections (key 20050): the connections of this broker's Kafka, HTTP and ZooKeeper clients.
 //!
 //! The shards are scanned one after the other, in small steps, and only the connections within the limit are
-//! described. The result is not a snapshot: a connection that changes shards meanwhile may be missed or
-//! listed twice.
+//! described. The result is not a snapshot: a connection that migrates to another shard during the scan may
+//! be missed or listed twice.
 
 use std::borrow::Cow;
 use std::cmp::Reverse;
@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use broker_runtime::yield_now;
-use coord::security::{Operation, ResourceType};
+use coord::security::{Operation, Principal, ResourceType};
 use protocol::ErrorCode;
 use protocol::client::connections::{CONNECTIONS_MAX, ConnectionOrder};
 use protocol::messages::describe_connections::{
@@ -22,8 +22,8 @@ use protocol::messages::describe_connections::{
 use uuid::Uuid;
 
 use crate::api::call::{Call, HandlerResult};
-use crate::net::Connection;
 use crate::net::activity::{Activity, CLIENT_ID_BYTES_MAX, TopicUse};
+use crate::net::{Connection, service_connections};
 use crate::shard::Shard;
 
 /// The number of topic names per connection in a response.
@@ -46,6 +46,13 @@ struct Query {
     limit: usize,
 }
 
+/// What the connections of all protocols have in common.
+struct Client<'a> {
+    peer: SocketAddr,
+    principal: Option<&'a Principal>,
+    activity: &'a Activity,
+}
+
 /// A connection whose topics are not authorized and named yet.
 struct Row {
     connection: DescribedConnection<'static>,
@@ -63,15 +70,14 @@ pub(crate) async fn handle(call: Call) -> HandlerResult {
             return call.respond(&response);
         }
     };
-    let (mut total, mut rows) = (0, Vec::new());
+    let (mut total, mut rows) = scan_services(&query).await;
     for target in call.shard.mesh.shards() {
         let shared = Arc::clone(&query);
         let scanned = call.shard.mesh.call(target, move |shard: &Rc<Shard>| scan(Rc::clone(shard), shared));
         let (matches, found) = scanned.await;
         total += matches;
         rows.extend(found);
-        rows.sort_by_cached_key(|row| Reverse(row.connection.sort_key));
-        rows.truncate(query.limit);
+        query.apply_limit(&mut rows);
     }
     let (mut connections, mut since_yield) = (Vec::with_capacity(rows.len()), 0);
     for row in rows {
@@ -122,7 +128,7 @@ async fn scan(shard: Rc<Shard>, query: Arc<Query>) -> (i64, Vec<Row>) {
     let (now, mut matches, mut largest) = (Instant::now(), 0, BinaryHeap::new());
     for ids in net.connection_ids().chunks(CONNECTIONS_PER_YIELD) {
         let open = ids.iter().filter_map(|id| net.connection(*id));
-        for connection in open.filter(|connection| query.matches(connection, now)) {
+        for connection in open.filter(|connection| query.matches_kafka(connection, now)) {
             matches += 1;
             largest.push(Reverse((sort_key(query.order, &connection.activity(), now), connection.id)));
             if largest.len() > query.limit {
@@ -140,18 +146,49 @@ async fn scan(shard: Rc<Shard>, query: Arc<Query>) -> (i64, Vec<Row>) {
     (matches, rows)
 }
 
+/// Like [`scan`], for the node's HTTP and ZooKeeper connections.
+async fn scan_services(query: &Query) -> (i64, Vec<Row>) {
+    let (now, mut matches, mut rows) = (Instant::now(), 0, Vec::new());
+    for sockets in service_connections::sockets().chunks(CONNECTIONS_PER_YIELD) {
+        for (connection, activity) in
+            sockets.iter().filter_map(|socket| service_connections::inspect(*socket, now))
+        {
+            let client =
+                Client { peer: connection.peer, principal: connection.principal.get(), activity: &activity };
+            if query.matches(&client, &String::new, now) {
+                matches += 1;
+                rows.push(client.describe(connection.service, query.order, now));
+            }
+        }
+        query.apply_limit(&mut rows);
+        yield_now().await;
+    }
+    (matches, rows)
+}
+
 impl Query {
-    fn matches(&self, connection: &Connection, now: Instant) -> bool {
+    fn apply_limit(&self, rows: &mut Vec<Row>) {
+        rows.sort_by_cached_key(|row| Reverse(row.connection.sort_key));
+        rows.truncate(self.limit);
+    }
+
+    fn matches_kafka(&self, connection: &Connection, now: Instant) -> bool {
         let (activity, auth_state) = (connection.activity(), connection.auth_state.borrow());
         let principal = auth_state.session.as_ref().map(|session| &session.principal);
+        let software =
+            || connection.software.get().map(|it| format!("{} {}", it.name, it.version)).unwrap_or_default();
+        self.matches(&Client { peer: connection.peer, principal, activity: &activity }, &software, now)
+    }
+
+    fn matches(&self, client: &Client<'_>, software: &dyn Fn() -> String, now: Instant) -> bool {
+        let Client { principal, activity, .. } = client;
         let uses = |id| activity.has_untracked_topics(now) || activity.topics(now).any(|used| used.0 == id);
         let contains = |search: &String| {
-            let software = connection.software.get().map(|it| format!("{} {}", it.name, it.version));
             let texts: [&str; 4] = [
-                &address(connection),
+                &client.address(),
                 principal.map_or("", |principal| truncated(principal.as_str())),
                 &String::from_utf8_lossy(&activity.client_id),
-                software.as_deref().unwrap_or_default(),
+                &software(),
             ];
             texts.iter().any(|text| text.to_lowercase().contains(search))
         };
@@ -175,32 +212,46 @@ fn sort_key(order: ConnectionOrder, activity: &Activity, now: Instant) -> i64 {
 fn describe(shard: &Shard, connection: &Connection, order: ConnectionOrder, now: Instant) -> Row {
     let (activity, auth_state) = (connection.activity(), connection.auth_state.borrow());
     let (session, software) = (auth_state.session.as_ref(), connection.software.get());
-    let cipher = activity.tls_cipher.map(|cipher| format!("{cipher:?}"));
-    // rustls supports only these two versions, and they share no cipher suite.
-    let tls_version =
-        cipher.as_ref().map(|name| if name.starts_with("TLS13_") { "TLSv1.3" } else { "TLSv1.2" });
-    let described = DescribedConnection {
-        sort_key: sort_key(order, &activity, now),
-        address: address(connection).into(),
-        listener: shard.broker.listener(connection.listener).name.to_string().into(),
-        principal: session.map(|session| truncated(session.principal.as_str()).to_owned().into()),
-        sasl_mechanism: session.and(auth_state.mechanism).map(Cow::Borrowed),
-        client_id: String::from_utf8_lossy(&activity.client_id).into_owned().into(),
-        software_name: software.map(|software| software.name.clone().into()),
-        software_version: software.map(|software| software.version.clone().into()),
-        tls_version: tls_version.map(Cow::Borrowed),
-        // The standard names of TLS 1.3 suites have no version.
-        tls_cipher: cipher.map(|name| name.replacen("TLS13_", "TLS_", 1).into()),
-        age_ms: elapsed_ms(activity.accepted_at, now),
-        idle_ms: elapsed_ms(activity.last_request_at, now),
-        received_bytes: activity.received_bytes as i64,
-        sent_bytes: activity.sent_bytes as i64,
-        throttled_ms: sort_key(ConnectionOrder::Throttled, &activity, now),
-        is_throttled: connection.is_paused(),
-        has_more_topics: activity.has_untracked_topics(now),
-        ..Default::default()
-    };
-    Row { connection: described, topics: activity.topics(now).collect() }
+    let principal = session.map(|session| &session.principal);
+    let client = Client { peer: connection.peer, principal, activity: &activity };
+    let mut row = client.describe(&shard.broker.listener(connection.listener).name, order, now);
+    row.connection.sasl_mechanism = session.and(auth_state.mechanism).map(Cow::Borrowed);
+    row.connection.software_name = software.map(|software| software.name.clone().into());
+    row.connection.software_version = software.map(|software| software.version.clone().into());
+    row.connection.is_throttled = connection.is_paused();
+    row
+}
+
+impl Client<'_> {
+    fn address(&self) -> String {
+        SocketAddr::new(self.peer.ip().to_canonical(), self.peer.port()).to_string()
+    }
+
+    fn describe(&self, listener: &str, order: ConnectionOrder, now: Instant) -> Row {
+        let activity = self.activity;
+        let cipher = activity.tls_cipher.map(|cipher| format!("{cipher:?}"));
+        // rustls supports only these two versions, and they share no cipher suite.
+        let tls_version =
+            cipher.as_ref().map(|name| if name.starts_with("TLS13_") { "TLSv1.3" } else { "TLSv1.2" });
+        let connection = DescribedConnection {
+            sort_key: sort_key(order, activity, now),
+            address: self.address().into(),
+            listener: listener.to_owned().into(),
+            principal: self.principal.map(|principal| truncated(principal.as_str()).to_owned().into()),
+            client_id: String::from_utf8_lossy(&activity.client_id).into_owned().into(),
+            tls_version: tls_version.map(Cow::Borrowed),
+            // The standard names of TLS 1.3 suites have no version.
+            tls_cipher: cipher.map(|name| name.replacen("TLS13_", "TLS_", 1).into()),
+            age_ms: elapsed_ms(activity.accepted_at, now),
+            idle_ms: elapsed_ms(activity.last_request_at, now),
+            received_bytes: activity.received_bytes as i64,
+            sent_bytes: activity.sent_bytes as i64,
+            throttled_ms: sort_key(ConnectionOrder::Throttled, activity, now),
+            has_more_topics: activity.has_untracked_topics(now),
+            ..Default::default()
+        };
+        Row { connection, topics: activity.topics(now).collect() }
+    }
 }
 
 /// Names the topics that exist and that the caller may describe. `requested` comes first, so that it is never
@@ -221,10 +272,6 @@ fn with_topic_names(call: &Call, row: Row, requested: Option<Uuid>) -> Described
         }
     }
     connection
-}
-
-fn address(connection: &Connection) -> String {
-    SocketAddr::new(connection.peer.ip().to_canonical(), connection.peer.port()).to_string()
 }
 
 fn truncated(principal: &str) -> &str {
