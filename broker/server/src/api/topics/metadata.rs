@@ -97,7 +97,7 @@ async fn auto_create(call: &Call, topics: Vec<NewTopic>) -> HashMap<String, Erro
             ErrorCode::TOPIC_ALREADY_EXISTS => {
                 failures.remove(&change.resource);
             }
-            code => pending.record(change, &Outcome::from_codes(&[code.0])),
+            code => pending.record(&change, &Outcome::from_codes(&[code.0])),
         }
     }
     failures
