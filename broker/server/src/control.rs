@@ -71,8 +71,8 @@ impl ControlPlane for Control {
         });
     }
 
-    fn audit_znode_change(&self, change: &ZnodeChange) {
-        audit::record(change);
+    fn audit_znode_change(&self, change: &ZnodeChange) -> Option<LocalBoxFuture<'static, ()>> {
+        audit::begin(change)
     }
 
     fn znode_server_info(&self, shard: &Shard, target: TargetServer) -> ServerInfo {

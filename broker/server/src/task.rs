@@ -262,6 +262,7 @@ impl ShardTask {
             controller::membership::wait_until_unfenced(&*shard).await;
             controller::membership::warn_of_address_problems(&*shard);
             discovery::wait_for_bootstrap_users(&shard).await;
+            runtime::spawn(audit::write_summaries_periodically());
             if info.config.audit_topic_enable {
                 runtime::spawn(audit::topic::run(Rc::clone(&shard)));
             }

@@ -24,7 +24,10 @@ pub struct ZnodeChange {
     pub path: String,
     /// The old and the requested ACL, without digests. `None` for a write to Kafka's metadata.
     pub acls: Option<[Vec<String>; 2]>,
+    /// If it is `Ok`, the change has been appended, but not yet committed.
     pub result: Result<(), ErrorCode>,
+    /// The zxid of the decision.
+    pub(super) zxid: i64,
 }
 
 /// The id of a `digest` identity ends with the hash of its password.
@@ -57,6 +60,14 @@ impl ZnodeCoordinator {
             }
         };
         Requester { address: client.address, user }
+    }
+
+    /// Marks the change of the current decision as failed, because its records were not appended.
+    pub(super) fn fail_current_change(&mut self) {
+        let last_zxid = self.last_zxid();
+        if let Some(change) = self.changes.last_mut().filter(|change| change.zxid > last_zxid) {
+            change.result = change.result.and(Err(ErrorCode::RUNTIME_INCONSISTENCY));
+        }
     }
 
     /// Takes the changes for the audit log.

@@ -624,6 +624,7 @@ impl Coordinator for ZnodeCoordinator {
     fn on_append_rejected(&mut self, output: Output, _code: KafkaError, now: Now) -> Output {
         self.advance_clock(now);
         self.session_to_attach = None;
+        self.fail_current_change();
         // Clients treat this as a connection loss, and retry.
         for pending in std::mem::take(&mut self.pending) {
             self.close(pending.connection);

@@ -216,7 +216,8 @@ impl ZnodeCoordinator {
             result = Err(ErrorCode::QUOTA_EXCEEDED);
         }
         let acls = Some([old, describe_acl(acl)]);
-        self.changes.push(ZnodeChange { requester, path: path.to_owned(), acls, result });
+        let zxid = self.last_zxid() + 1;
+        self.changes.push(ZnodeChange { requester, path: path.to_owned(), acls, result, zxid });
         output
     }
 
@@ -229,6 +230,7 @@ impl ZnodeCoordinator {
                 path: path.to_owned(),
                 acls: None,
                 result: Err(code),
+                zxid: self.last_zxid(),
             });
         }
         self.respond(connection, xid, self.view.zxid(), Err(code));

@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 
 use broker_engine::controller::CONTROLLER_SHARD;
-use broker_server::audit::{Change, Pending};
+use broker_server::audit::{Change, Pending, wait_until_committed};
 use broker_server::zookeeper::internal_session::{self, Requests};
 use broker_server::zookeeper::{audit, requires_login};
 use protocol::zookeeper::{Acl, ErrorCode, Op, OpCode, Reader, Reply, ReplyHeader, Request as ZnodeRequest};
@@ -175,6 +175,7 @@ pub(crate) async fn set(operator: Operator<'_>, request: &mut Request) -> Result
         match replies.first() {
             Some(Ok(_)) => {
                 pending.finish(&audit::outcome(Ok(())));
+                wait_until_committed().await;
                 return Ok(Response::json(&json!({ "path": path })));
             }
             // Falls through to the create, for which NO_NODE means that the parent is missing.
@@ -198,6 +199,7 @@ pub(crate) async fn delete(operator: Operator<'_>, request: &Request) -> Result<
     let replies = execute(operator, &[removal], false).await?;
     let result = replies.into_iter().flatten().next().unwrap_or(Err(ErrorCode::NO_NODE)).map(drop);
     pending.finish(&audit::outcome(result));
+    wait_until_committed().await;
     result.map_err(|code| error_response(path, code))?;
     Ok(Response::json(&json!({ "path": path })))
 }

@@ -121,6 +121,20 @@ async fn wait_until_committed<H: Host>(
     })
 }
 
+/// Runs `query` in order with the submitted decisions. Unlike [`read`], it may return uncommitted state.
+/// Returns `None` if the coordinator is unavailable.
+pub fn inspect<H: CoordinatorHost<C>, C: Coordinator, R: 'static, F: FnOnce(&C) -> R + 'static>(
+    host: &Rc<H>,
+    partition: i32,
+    query: F,
+) -> impl Future<Output = Option<R>> + use<H, C, R, F> {
+    AppendQueue::call(host, move |host| {
+        let partition = host.coordinators().partition(partition).ok()?;
+        let mut state = partition.state.borrow_mut();
+        Some(query(state.active().ok()?))
+    })
+}
+
 /// Runs a read-only `query` on the partition's coordinator.
 ///
 /// # Errors

@@ -7,8 +7,9 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use ahash::AHashMap;
+use coord::config::topic::AUDIT_LOG_MARKER;
 use coord::metadata::{MetadataImage, MetadataRecord, PartitionImage, TopicImage};
-use coord::names::{TRANSACTION_STATE_TOPIC, is_internal};
+use coord::names::{AUDIT_TOPIC, TRANSACTION_STATE_TOPIC, is_internal};
 use futures::FutureExt;
 use storage::disk::Disk;
 use storage::store::{HighWatermarkMode, TopicStatus};
@@ -213,8 +214,10 @@ fn topic_log_config<H: MetadataHost>(
 ) -> Rc<LogConfig> {
     // Internal topics may use the reserved disk space: even on a full disk, groups must rebalance and commit,
     // transactions must end, and ZooKeeper sessions must open and expire. These logs are small and compacted.
-    let mut config = LogConfig { uses_reserve: is_internal(topic), ..host.log_config(configs) };
-    if is_internal(topic) {
+    // The audit log must record the deletions that free the disk.
+    let is_internal = is_internal(topic) || topic == AUDIT_TOPIC && configs.contains_key(AUDIT_LOG_MARKER);
+    let mut config = LogConfig { uses_reserve: is_internal, ..host.log_config(configs) };
+    if is_internal {
         // Coordinators act on what they have recorded, so it must survive a power loss regardless of
         // `durability`.
         config.flush_messages = 1;

@@ -4,6 +4,7 @@ use std::rc::Rc;
 
 use coord::znode::words::{ServerInfo, TargetServer};
 use coord::znode::{AdminRequest, ConnectionId, Delivery, Requester, ZnodeChange, ZnodeCoordinator};
+use futures::future::LocalBoxFuture;
 
 use super::Znodes;
 use crate::coordinators::host::CoordinatorHost;
@@ -27,6 +28,7 @@ pub trait ZnodeHost: CoordinatorHost<ZnodeCoordinator> {
         command: AdminRequest,
     );
 
-    /// Writes a change to the audit log.
-    fn audit_znode_change(&self, change: &ZnodeChange);
+    /// Audits a change. For an accepted one, returns a future that writes its record, to be awaited after the
+    /// commit. Dropping it records an unknown outcome.
+    fn audit_znode_change(&self, change: &ZnodeChange) -> Option<LocalBoxFuture<'static, ()>>;
 }

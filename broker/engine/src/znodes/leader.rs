@@ -12,6 +12,7 @@ use coord::types::LeaderEpoch;
 use coord::znode::words::{Server, TargetServer};
 use coord::znode::{ConnectionId, Delivery, Identity, Output, ZnodeCoordinator};
 use futures::FutureExt;
+use futures::future::{LocalBoxFuture, join_all};
 use protocol::zookeeper::{ErrorCode, LENGTH_BYTES, Word};
 use storage::StorageError;
 
@@ -28,7 +29,7 @@ pub const PARTITION: i32 = 0;
 const LEADER_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The state of the shard that leads the tree, including the attached connections.
-#[derive(Debug, Default)]
+#[derive(Default)]
 pub struct ZnodeLeader {
     connected: RefCell<BTreeSet<ConnectionId>>,
     /// The leader epoch in which the connections were attached.
@@ -37,6 +38,14 @@ pub struct ZnodeLeader {
     is_batching: Cell<bool>,
     /// Whether the `await_commits` task is running.
     is_awaiting_commit: Cell<bool>,
+    /// The futures of [`ZnodeHost::audit_znode_change`] for uncommitted changes, in log order.
+    audits: RefCell<Vec<LocalBoxFuture<'static, ()>>>,
+}
+
+impl ZnodeLeader {
+    fn awaits_commit(&self, tree: &ZnodeCoordinator) -> bool {
+        tree.awaits_commit() || !self.audits.borrow().is_empty()
+    }
 }
 
 /// An input from a client connection.
@@ -183,7 +192,7 @@ fn flush_deliveries<H: ZnodeHost>(
 ) {
     let leader = &host.znodes().leader;
     for change in coordinator.take_changes() {
-        host.audit_znode_change(&change);
+        leader.audits.borrow_mut().extend(host.audit_znode_change(&change));
     }
     for (connection, delivery) in coordinator.take_deliveries() {
         if delivery.should_close {
@@ -194,7 +203,7 @@ fn flush_deliveries<H: ZnodeHost>(
     for (connection, requester, command) in coordinator.take_admin_requests() {
         host.submit_cluster_command(connection, requester, command);
     }
-    if coordinator.awaits_commit() && !leader.is_awaiting_commit.replace(true) {
+    if leader.awaits_commit(coordinator) && !leader.is_awaiting_commit.replace(true) {
         host.spawn(await_commits(Rc::clone(host), partition.index).boxed_local());
     }
 }
@@ -205,6 +214,7 @@ async fn await_commits<H: ZnodeHost>(host: Rc<H>, index: i32) {
     host.yield_now().await;
     while let Some(partition) = current_partition(&host, index) {
         let end = partition.log.log().offsets().log_end_offset;
+        let audit_count = host.znodes().leader.audits.borrow().len();
         let result = match partition.last_appended() {
             Some(appended) => appended.acknowledged(&host, LEADER_CHECK_INTERVAL).await,
             None => Ok(()),
@@ -221,18 +231,26 @@ async fn await_commits<H: ZnodeHost>(host: Rc<H>, index: i32) {
             }
             Err(AckError::NotLeader | AckError::Storage(_)) => break,
         }
-        if current_partition(&host, index).is_none_or(|current| !Rc::ptr_eq(&current, &partition)) {
+        let is_current =
+            || current_partition(&host, index).is_some_and(|current| Rc::ptr_eq(&current, &partition));
+        if audit_count > 0 && is_current() {
+            let mut audits = host.znodes().leader.audits.take();
+            host.znodes().leader.audits.replace(audits.split_off(audit_count.min(audits.len())));
+            join_all(audits).await;
+        }
+        if !is_current() {
             continue;
         }
         let mut state = partition.state.borrow_mut();
         let Ok(coordinator) = state.active() else { break };
         coordinator.on_committed(end.0, host.now());
-        if !coordinator.awaits_commit() {
+        if !host.znodes().leader.awaits_commit(coordinator) {
             host.znodes().leader.is_awaiting_commit.set(false);
             return flush_deliveries(&host, &partition, coordinator);
         }
         flush_deliveries(&host, &partition, coordinator);
     }
+    host.znodes().leader.audits.take();
     host.znodes().leader.is_awaiting_commit.set(false);
 }
 
@@ -248,6 +266,7 @@ pub fn on_leadership_changed<H: ZnodeHost>(host: &Rc<H>) {
         return;
     }
     leader.epoch.set(None);
+    leader.audits.take();
     for connection in leader.connected.take() {
         host.deliver_to_client(connection, Delivery { should_close: true, ..Delivery::default() });
     }

@@ -12,7 +12,7 @@ use broker_engine::controller::CONTROLLER_SHARD;
 use broker_runtime::placement::ShardId;
 use broker_server::api::console_links;
 use broker_server::shard::InternalRequestError;
-use broker_server::shard::peers::PeerError;
+use broker_server::shard::peers::{self, PeerError};
 use broker_transport::net::LENGTH_BYTES;
 use bytes::Bytes;
 use coord::types::BrokerId;
@@ -212,7 +212,7 @@ impl NodeStream<'_> {
                 }
                 let segments = match is_local {
                     true => console_links::handle_locally(&shard, session, request).await?,
-                    false => console_links::handle_remotely(&shard, node, &session, request).await?,
+                    false => peers::forward_to_node(&shard, node, &session, request).await?,
                 };
                 Ok(ResponseFrame::new(segments, reservation, tenant))
             }

@@ -1,6 +1,6 @@
 //! Handlers that change the registry without parsing a schema.
 
-use broker_server::audit::{Change, Outcome};
+use broker_server::audit::{self, Change, Outcome};
 use coord::security::Operation;
 use schemas::registry::{Code, DeletedFilter, Error, Mode, Record, Selector, State, subject};
 use serde_json::{Value, json};
@@ -54,6 +54,7 @@ impl Call<'_> {
             Ok(()) => {
                 pending.changes[0].set_new(&store.read(|state| summary(state, scope)));
                 pending.finish(&Outcome::Success);
+                audit::wait_until_committed().await;
             }
             Err(error) if has_records && error.code.status() >= 500 => {
                 pending.finish(&Outcome::Unknown(Some((error.code as u32).to_string())));

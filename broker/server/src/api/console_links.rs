@@ -1,23 +1,17 @@
 //! Serves the requests that other nodes send over console links. [`crate::shard::peers`] has the format.
 
 use std::rc::Rc;
-use std::sync::Arc;
 
 use broker_engine::links::rpc::serve_rpc;
 use broker_runtime as runtime;
 use broker_transport::cluster::Purpose;
 use bytes::{Buf, Bytes};
-use coord::types::BrokerId;
-use futures::future::LocalBoxFuture;
-use protocol::frame::decode_request_header;
 
 use crate::access::discovery::NodeSecurity;
-use crate::api::call::Call;
-use crate::api::changes::AuditedRequest;
-use crate::api::{connectionless, table};
+use crate::api::connectionless;
 use crate::security::Session;
 use crate::shard::peers::{
-    self, CLIENT_METRICS, HISTORY, KAFKA_REQUEST, PeerError, RESPONSE_BYTES_MAX, SECURITY, STATUS_OK,
+    CLIENT_METRICS, HISTORY, KAFKA_REQUEST, OPERATOR_REQUEST, RESPONSE_BYTES_MAX, SECURITY, STATUS_OK,
     USER_REQUEST,
 };
 use crate::shard::{InternalRequestError, Shard};
@@ -41,8 +35,9 @@ async fn handle(shard: Rc<Shard>, mut frame: Bytes) -> Vec<Bytes> {
         Ok(KAFKA_REQUEST) => {
             handle_locally(&shard, Session::for_node(), frame).await.map_err(|error| error.to_string())
         }
-        Ok(USER_REQUEST) => match Session::split_off(&frame) {
+        Ok(kind @ (USER_REQUEST | OPERATOR_REQUEST)) => match Session::split_off(&frame) {
             Some((session, request)) => {
+                let session = Session { is_privileged: kind == OPERATOR_REQUEST, ..session };
                 handle_locally(&shard, session, request).await.map_err(|error| error.to_string())
             }
             None => Err("the request has no session".to_owned()),
@@ -84,35 +79,4 @@ pub async fn handle_locally(
         return Err(InternalRequestError::ResponseTooLarge { bytes });
     }
     Ok(segments)
-}
-
-/// Sends a Kafka request of the HTTP layer to another node. That node audits the changes of users. It cannot
-/// tell an operator from a node, so an operator's changes are audited here.
-pub fn handle_remotely<'a>(
-    shard: &'a Rc<Shard>,
-    node: BrokerId,
-    session: &'a Session,
-    frame: Bytes,
-) -> LocalBoxFuture<'a, Result<Vec<Bytes>, PeerError>> {
-    Box::pin(async move {
-        let mut audited = None;
-        if session.is_privileged
-            && let Ok((header, body)) = decode_request_header(&frame)
-            && let Some(api) = table::find(header.request_api_key)
-        {
-            let call = Call::new(shard, Arc::new(session.clone()), api, &header, &frame, body.remaining());
-            audited = AuditedRequest::begin(&call).map_err(|error| PeerError::Rejected(error.to_string()))?;
-        }
-        if let Some(audited) = &mut audited
-            && let Some(query) = audited.offset_query.take()
-            && let Ok(response) = peers::forward_to_node(shard, node, session, query).await
-        {
-            audited.set_old_offsets(&response.concat());
-        }
-        let response = peers::forward_to_node(shard, node, session, frame).await?;
-        if let Some(audited) = audited {
-            audited.finish(&response.concat());
-        }
-        Ok(response)
-    })
 }

@@ -15,9 +15,8 @@ use protocol::frame::decode_request_header;
 use protocol::wire::Few;
 
 use super::call::{ApiSpec, AuthorizerConfigSource, Call, FatalRequestError, HandledBy, is_served_here};
-use super::changes::AuditedRequest;
 use super::security::sasl_authenticate;
-use super::{connectionless, forward, table};
+use super::{changes, forward, table};
 use crate::access::{discovery, login, quotas};
 use crate::net::{Connection, DispatchOutcome};
 use crate::security::Session;
@@ -51,6 +50,8 @@ fn route(
     }
     let (header, body) =
         decode_request_header(&frame).map_err(|error| FatalRequestError::malformed("header", error))?;
+    let client_id = header.client_id.as_deref().unwrap_or_default();
+    connection.record_client_id(client_id);
     let (key, version) = (header.request_api_key, header.request_api_version);
     let api = table::find(key).filter(|api| api.is_advertised(shard.config())).ok_or_else(|| {
         FatalRequestError::new(format!("request type {} ({key}) is not supported", name_of(key)))
@@ -70,12 +71,7 @@ fn route(
     // As in Kafka, SASL requests are never throttled: their responses have no throttle time.
     let throttle_time_ms = match api.key {
         ApiKey::SaslHandshake | ApiKey::SaslAuthenticate => 0,
-        _ => quotas::charge_request_time(
-            shard,
-            connection,
-            &session,
-            header.client_id.as_deref().unwrap_or_default(),
-        ),
+        _ => quotas::charge_request_time(shard, connection, &session, client_id),
     };
     let mut call = Call::new(shard, session, api, &header, &frame, body.remaining());
     call.throttle_time_ms.set(throttle_time_ms);
@@ -107,36 +103,7 @@ fn authorizer_config_for(shard: &Shard, connection: &Connection, api: &ApiSpec) 
 
 /// Runs a request that this node has received, and audits it if it is an administrative change.
 pub(super) fn execute(call: Call) -> LocalBoxFuture<'static, DispatchOutcome> {
-    match AuditedRequest::begin(&call) {
-        Ok(None) => handle_or_forward(call),
-        Ok(Some(audited)) => run_to_completion(execute_audited(call, audited).boxed_local()).boxed_local(),
-        Err(error) => std::future::ready(DispatchOutcome::Close(error.to_string())).boxed_local(),
-    }
-}
-
-/// Continues a request even if its client disconnects. Otherwise its outcome would be unknown, and a client
-/// without permissions could write records that are not rate-limited.
-async fn run_to_completion(mut request: LocalBoxFuture<'static, DispatchOutcome>) -> DispatchOutcome {
-    if let Some(outcome) = futures::future::poll_immediate(&mut request).await {
-        return outcome;
-    }
-    let (sender, outcome) = tokio::sync::oneshot::channel();
-    broker_runtime::spawn(async move { drop(sender.send(request.await)) });
-    outcome.await.unwrap_or_else(|_| DispatchOutcome::Close("the node is stopping".to_owned()))
-}
-
-async fn execute_audited(call: Call, mut audited: AuditedRequest) -> DispatchOutcome {
-    let (shard, query) = (Rc::clone(&call.shard), audited.offset_query.take());
-    let old_offsets = async { connectionless::handle(&shard, Session::for_node(), query?).await.ok() };
-    // Both requests start in the first poll, and reach the coordinator in this order.
-    let (old_offsets, outcome) = futures::future::join(old_offsets, handle_or_forward(call)).await;
-    if let Some(response) = old_offsets {
-        audited.set_old_offsets(&response.concat());
-    }
-    if let DispatchOutcome::Respond(segments) = &outcome {
-        audited.finish(&segments.concat());
-    }
-    outcome
+    changes::execute(call, handle_or_forward)
 }
 
 /// Runs the request's handler, or forwards the request to the active controller.

@@ -2,9 +2,11 @@
 
 use std::net::IpAddr;
 
+use coord::security::Principal;
 use protocol::ErrorCode;
 use serde_json::{Value, json};
 
+use super::limits::Limit;
 use super::sink;
 use crate::security::Session;
 
@@ -14,11 +16,10 @@ pub(crate) const ZOOKEEPER_LISTENER: &str = "ZOOKEEPER";
 const TEXT_BYTES_MAX: usize = 1 << 10;
 /// The size at which the JSON of an old or a new value is truncated.
 const VALUE_BYTES_MAX: usize = 32 << 10;
-
-/// Whether the session is that of a node's own requests, which are not audited.
-pub(crate) fn is_node(session: &Session) -> bool {
-    session.is_privileged && *session.listener == *broker_config::CLUSTER_LISTENER
-}
+/// The same for a rejected change, so that one record cannot exhaust a budget.
+const REJECTED_VALUE_BYTES_MAX: usize = 2 << 10;
+/// Further rejections of one request are only counted, for the same reason.
+const REJECTIONS_PER_REQUEST_MAX: usize = 16;
 
 /// Truncates text that a client has chosen.
 pub(crate) fn clip(text: &str) -> String {
@@ -46,6 +47,14 @@ impl Actor {
             client_address: session.client_address.to_canonical(),
             listener: session.listener.to_string(),
             client_id: clip(client_id),
+        }
+    }
+
+    /// The principal, or the address of a client whose name is not verified.
+    pub(super) fn budget_owner(&self) -> String {
+        match self.listener == ZOOKEEPER_LISTENER || self.principal == Principal::anonymous().as_str() {
+            true => self.client_address.to_string(),
+            false => self.principal.clone(),
         }
     }
 }
@@ -83,10 +92,13 @@ impl Change {
 }
 
 fn encode(value: &Value) -> Box<str> {
-    let text = value.to_string();
-    match text.len() > VALUE_BYTES_MAX {
-        true => json!({ "truncated": text[..text.floor_char_boundary(VALUE_BYTES_MAX)] }).to_string().into(),
-        false => text.into(),
+    truncate(value.to_string().into(), VALUE_BYTES_MAX)
+}
+
+fn truncate(json: Box<str>, bytes_max: usize) -> Box<str> {
+    match json.len() > bytes_max {
+        true => json!({ "truncated": json[..json.floor_char_boundary(bytes_max)] }).to_string().into(),
+        false => json,
     }
 }
 
@@ -105,6 +117,8 @@ pub enum Outcome {
     Denied(String),
     /// It was rejected for another reason.
     Failed(String),
+    /// The record is a summary of those that exceeded a rate limit.
+    Suppressed,
 }
 
 impl Outcome {
@@ -144,6 +158,7 @@ impl Outcome {
             Outcome::Unknown(error) => ("unknown", error.as_deref()),
             Outcome::Denied(error) => ("denied", Some(error)),
             Outcome::Failed(error) => ("failed", Some(error)),
+            Outcome::Suppressed => ("suppressed", None),
         }
     }
 
@@ -160,23 +175,35 @@ pub struct Pending {
     operation: &'static str,
     /// The changes that have not been recorded yet.
     pub changes: Vec<Change>,
+    /// The rate limit for changes that are not rejected.
+    pub(crate) limit: Option<Limit>,
+    rejections: usize,
 }
 
 impl Pending {
     /// Begins a request. `operation` is its name in the records.
     pub fn new(actor: Actor, operation: &'static str, changes: Vec<Change>) -> Pending {
-        Pending { actor, operation, changes }
+        Pending { actor, operation, changes, limit: None, rejections: 0 }
     }
 
     /// Records a change that has been removed from [`Pending::changes`].
-    pub(crate) fn record(&self, change: &Change, outcome: &Outcome) {
-        sink::write(&self.actor, self.operation, change, outcome);
+    pub(crate) fn record(&mut self, mut change: Change, outcome: &Outcome) {
+        if !outcome.is_rejection() {
+            return sink::write(&self.actor, self.operation, &change, outcome, self.limit);
+        }
+        self.rejections += 1;
+        if self.rejections > REJECTIONS_PER_REQUEST_MAX {
+            return sink::suppress(&self.actor, self.operation, Limit::Rejection);
+        }
+        change.old = truncate(change.old, REJECTED_VALUE_BYTES_MAX);
+        change.new = truncate(change.new, REJECTED_VALUE_BYTES_MAX);
+        sink::write(&self.actor, self.operation, &change, outcome, Some(Limit::Rejection));
     }
 
     /// Records all changes with the same outcome.
     pub fn finish(&mut self, outcome: &Outcome) {
         for change in std::mem::take(&mut self.changes) {
-            self.record(&change, outcome);
+            self.record(change, outcome);
         }
     }
 }

@@ -2,29 +2,38 @@
 //! belongs to the process: shards and HTTP threads share it.
 
 use std::collections::VecDeque;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{LazyLock, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use broker_config::Config;
 use broker_runtime::metrics::Samples;
-use serde_json::json;
-use tokio::sync::Notify;
+use coord::names::AUDIT_TOPIC;
+use serde_json::{Value, json};
+use tokio::sync::{Notify, watch};
 
+use super::limits::{Limit, Limits};
 use super::record::{Actor, Change, Outcome};
 
 const LOGGER: &str = "broker::audit";
 
-/// The limit on the records that wait for the topic. Rejections are queued only in its first eighth, so that
-/// they cannot displace changes.
+/// The limit on the records that wait for the topic.
 const QUEUE_BYTES_MAX: usize = 32 << 20;
-/// Any client can cause rejections, so only this much of them is recorded in each [`WINDOW`].
-const REJECTION_BYTES_MAX: usize = 128 << 10;
-const WINDOW: Duration = Duration::from_secs(60);
+const SUMMARY_INTERVAL: Duration = Duration::from_secs(10);
 
-static SINK: Mutex<Sink> = Mutex::new(Sink::new());
+static SINK: LazyLock<Mutex<Sink>> = LazyLock::new(Mutex::default);
 /// Signals the topic's writer.
 pub(super) static QUEUED: Notify = Notify::const_new();
+static PROGRESS: LazyLock<watch::Sender<Progress>> = LazyLock::new(watch::Sender::default);
 
+#[derive(Default)]
+struct Progress {
+    /// The number of records that the topic has acknowledged.
+    committed: u64,
+    /// Whether the topic's writer runs and makes progress. Otherwise responses do not wait for it.
+    is_available: bool,
+}
+
+#[derive(Default)]
 struct Sink {
     node_id: i32,
     has_topic: bool,
@@ -34,53 +43,43 @@ struct Sink {
     /// Records as JSON. One is removed only when the topic has acknowledged it.
     queue: VecDeque<String>,
     queue_bytes: usize,
-    window_start: Option<Instant>,
-    rejection_bytes: usize,
+    /// The number of records that were ever queued.
+    queued: u64,
+    /// The value of `queued` after the last record that is not a rejection.
+    last_change: u64,
+    limits: Limits,
     dropped_changes: u64,
     dropped_rejections: u64,
 }
 
 impl Sink {
-    const fn new() -> Sink {
-        Sink {
-            node_id: -1,
-            has_topic: false,
-            started_ms: 0,
-            sequence: 0,
-            queue: VecDeque::new(),
-            queue_bytes: 0,
-            window_start: None,
-            rejection_bytes: 0,
-            dropped_changes: 0,
-            dropped_rejections: 0,
+    fn count_dropped(&mut self, limit: Option<Limit>) {
+        match limit {
+            Some(Limit::Rejection) => self.dropped_rejections += 1,
+            _ => self.dropped_changes += 1,
         }
     }
 
-    fn admits_rejection(&mut self, now: Instant) -> bool {
-        if self.window_start.is_none_or(|start| now.saturating_duration_since(start) >= WINDOW) {
-            (self.window_start, self.rejection_bytes) = (Some(now), 0);
-        }
-        let is_admitted = self.rejection_bytes < REJECTION_BYTES_MAX;
-        self.dropped_rejections += u64::from(!is_admitted);
-        is_admitted
-    }
-
-    /// Returns false if the record is dropped.
-    fn push(&mut self, record: String, is_rejection: bool) -> bool {
-        let (limit, dropped) = match is_rejection {
-            true => {
-                self.rejection_bytes += record.len();
-                (QUEUE_BYTES_MAX / 8, &mut self.dropped_rejections)
-            }
-            false => (QUEUE_BYTES_MAX, &mut self.dropped_changes),
+    /// Returns false if the record is dropped. Rate-limited records get only a part of the queue, so that they
+    /// cannot displace the others.
+    fn push(&mut self, record: String, limit: Option<Limit>) -> bool {
+        let bytes_max = match limit {
+            Some(Limit::Rejection) => QUEUE_BYTES_MAX / 8,
+            Some(Limit::Application) => QUEUE_BYTES_MAX / 4,
+            Some(Limit::Disruption) => QUEUE_BYTES_MAX / 2,
+            None => QUEUE_BYTES_MAX,
         };
-        if self.queue_bytes + record.len() > limit {
-            *dropped += 1;
+        if self.queue_bytes + record.len() > bytes_max {
+            self.count_dropped(limit);
             return false;
         }
         if self.has_topic {
             self.queue_bytes += record.len();
             self.queue.push_back(record);
+            self.queued += 1;
+            if limit != Some(Limit::Rejection) {
+                self.last_change = self.queued;
+            }
         }
         true
     }
@@ -101,11 +100,21 @@ pub(crate) fn start(config: &Config) {
     sink.started_ms = wall_clock_ms();
 }
 
-pub(super) fn write(actor: &Actor, operation: &str, change: &Change, outcome: &Outcome) {
-    let is_rejection = outcome.is_rejection();
+pub(super) fn write(
+    actor: &Actor,
+    operation: &'static str,
+    change: &Change,
+    outcome: &Outcome,
+    limit: Option<Limit>,
+) {
     let mut sink = lock();
-    if is_rejection && !sink.admits_rejection(Instant::now()) {
-        return;
+    if let Some(limit) = limit.filter(|limit| !sink.limits.admits(*limit, actor)) {
+        drop(sink);
+        return suppress(actor, operation, limit);
+    }
+    // An election or a config change may have recovered the topic, and must not go unrecorded there.
+    if sink.has_topic && limit.is_none() && change.resource == AUDIT_TOPIC {
+        set_available(true);
     }
     sink.sequence += 1;
     let (node_id, id) = (sink.node_id, format!("{}-{}-{}", sink.node_id, sink.started_ms, sink.sequence));
@@ -121,17 +130,56 @@ pub(super) fn write(actor: &Actor, operation: &str, change: &Change, outcome: &O
         json!(resource),
         json!(error),
     );
-    let is_queued = sink.push(record.clone(), is_rejection);
+    if let Some(limit) = limit {
+        sink.limits.charge(limit, actor, record.len());
+    }
+    let is_queued = sink.push(record.clone(), limit);
     drop(sink);
     QUEUED.notify_one();
-    if is_rejection {
-        broker_log::info!(target: "audit", %record, "administrative change");
-    } else {
-        broker_log::audit_change!(%record, "administrative change");
-    }
+    broker_log::audit_change!(%record, "administrative change");
     if !is_queued {
         broker_log::warn!("the queue of the audit topic is full; further records are only logged");
     }
+}
+
+/// Counts a record for the next summary, instead of writing it.
+pub(super) fn suppress(actor: &Actor, operation: &'static str, limit: Limit) {
+    let mut sink = lock();
+    sink.count_dropped(Some(limit));
+    sink.limits.suppress(limit, actor, operation);
+}
+
+/// Writes one record for each budget that has suppressed records since the last call.
+pub(super) fn write_summaries() {
+    let summaries = lock().limits.take_summaries(Instant::now());
+    for (limit, actor, counts) in summaries {
+        let change = Change::new("audit-limit", limit.name(), &Value::Null, &json!(counts));
+        write(&actor, "SuppressRecords", &change, &Outcome::Suppressed, None);
+    }
+}
+
+/// Runs on one shard per node.
+pub(crate) async fn write_summaries_periodically() {
+    loop {
+        write_summaries();
+        broker_runtime::sleep(SUMMARY_INTERVAL).await;
+    }
+}
+
+/// Waits until the topic has all changes that were recorded so far. Returns early if the topic is disabled or
+/// unavailable. Any thread may call it.
+pub async fn wait_until_committed() {
+    let last_change = lock().last_change;
+    let is_done = |progress: &Progress| progress.committed >= last_change || !progress.is_available;
+    drop(PROGRESS.subscribe().wait_for(is_done).await);
+}
+
+pub(super) fn is_available() -> bool {
+    PROGRESS.borrow().is_available
+}
+
+pub(super) fn set_available(is_available: bool) {
+    PROGRESS.send_modify(|progress| progress.is_available = is_available);
 }
 
 /// The oldest queued records: at least one, if any, and about `bytes_max` at most.
@@ -150,6 +198,7 @@ pub(super) fn remove(count: usize) {
     let mut sink = lock();
     let bytes: usize = sink.queue.drain(..count).map(|record| record.len()).sum();
     sink.queue_bytes -= bytes;
+    PROGRESS.send_replace(Progress { committed: sink.queued - sink.queue.len() as u64, is_available: true });
 }
 
 pub(super) fn queued_records() -> usize {
@@ -161,8 +210,8 @@ pub(crate) fn collect_metrics(samples: &mut Samples) {
     let sink = lock();
     let help = "Audit records that wait to be written to the audit topic.";
     samples.gauge("broker_audit_queued_records", help, &[], sink.queue.len() as f64);
-    let help = "Audit records that were dropped: changes because the topic's queue was full, and rejections also \
-                because of their rate limit.";
+    let help =
+        "Audit records that were dropped because of a rate limit, or because the topic's queue was full.";
     for (kind, count) in [("change", sink.dropped_changes), ("rejection", sink.dropped_rejections)] {
         samples.counter("broker_audit_dropped_records_total", help, &[("kind", kind)], count);
     }
@@ -173,19 +222,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn rejections_cannot_displace_changes_and_the_queue_is_bounded() {
-        let (mut sink, start) = (Sink { has_topic: true, ..Sink::new() }, Instant::now());
-        let record = || "x".repeat(64 << 10);
-        for minute in 0..100 {
-            let mut admitted = 0;
-            while sink.admits_rejection(start + minute * WINDOW) {
-                sink.push(record(), true);
-                admitted += 1;
-            }
-            assert_eq!(admitted, 2);
+    fn rate_limited_records_cannot_displace_others_and_the_queue_is_bounded() {
+        let mut sink = Sink { has_topic: true, ..Sink::default() };
+        for (limit, divisor) in [
+            (Some(Limit::Rejection), 8),
+            (Some(Limit::Application), 4),
+            (Some(Limit::Disruption), 2),
+            (None, 1),
+        ] {
+            while sink.push("x".repeat(64 << 10), limit) {}
+            assert_eq!(sink.queue_bytes, QUEUE_BYTES_MAX / divisor);
         }
-        assert_eq!(sink.queue_bytes, QUEUE_BYTES_MAX / 8);
-        while sink.push(record(), false) {}
-        assert_eq!((sink.queue_bytes, sink.dropped_changes), (QUEUE_BYTES_MAX, 1));
+        assert_eq!((sink.dropped_rejections, sink.dropped_changes), (1, 3));
     }
 }

@@ -1,5 +1,6 @@
 //! Appends the queued audit records to `__audit_log`, at least once and in order. Runs on one shard per node.
 
+use std::pin::pin;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -24,6 +25,9 @@ const RETRY_BACKOFF: Duration = Duration::from_millis(250);
 /// The number of consecutive failures before a warning. A leader change causes fewer.
 const SILENT_FAILURES: u32 = 8;
 const RETENTION_CHECK_INTERVAL: Duration = Duration::from_secs(10);
+/// The number of checks for which responses wait for one append.
+const PROGRESS_CHECKS_MAX: u32 = 8;
+const PROGRESS_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// How long a stopping node waits for the topic.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
 const FLUSH_CHECK_INTERVAL: Duration = Duration::from_millis(10);
@@ -42,27 +46,40 @@ enum WriteError {
 
 /// Runs until the shard closes.
 pub(crate) async fn run(shard: Rc<Shard>) {
-    let mut failures = 0_u32;
+    sink::set_available(true);
     while !shard.is_closing.get() {
         let records = sink::peek(BATCH_BYTES);
         if records.is_empty() {
-            update_retention(&shard).await;
+            supervise(update_retention(&shard)).await;
             runtime::timeout(RETENTION_CHECK_INTERVAL, sink::QUEUED.notified()).await;
             continue;
         }
-        match append(&shard, &records).await {
-            Ok(()) => {
-                sink::remove(records.len());
-                failures = 0;
-            }
-            Err(error) => {
-                failures = failures.saturating_add(1);
-                if failures > SILENT_FAILURES {
-                    broker_log::warn!(topic = AUDIT_TOPIC, %error, "cannot write to the audit topic; retrying");
-                }
-                runtime::sleep(RETRY_BACKOFF).await;
-            }
+        supervise(append_with_retries(&shard, &records)).await;
+    }
+    sink::set_available(false);
+}
+
+/// Runs a step of the writer. If it takes too long, responses stop waiting for the topic until an append succeeds.
+async fn supervise(step: impl Future<Output = ()>) {
+    let (mut step, mut checks) = (pin!(step), 0);
+    while runtime::timeout(PROGRESS_CHECK_INTERVAL, &mut step).await.is_none() {
+        checks += u32::from(sink::is_available());
+        if checks == PROGRESS_CHECKS_MAX {
+            sink::set_available(false);
+            checks = 0;
         }
+    }
+}
+
+async fn append_with_retries(shard: &Rc<Shard>, records: &[String]) {
+    let mut failures = 0_u32;
+    while !shard.is_closing.get() {
+        let Err(error) = append(shard, records).await else { return sink::remove(records.len()) };
+        failures = failures.saturating_add(1);
+        if failures > SILENT_FAILURES {
+            broker_log::warn!(topic = AUDIT_TOPIC, %error, "cannot write to the audit topic; retrying");
+        }
+        runtime::sleep(RETRY_BACKOFF).await;
     }
 }
 
@@ -77,6 +94,7 @@ pub(crate) fn warn_if_bypassed(shard: &Shard) {
 
 /// Waits for the queue to drain, for at most [`FLUSH_TIMEOUT`]. Returns the number of remaining records.
 pub(crate) async fn flush() -> usize {
+    sink::write_summaries();
     let drained = async {
         while sink::queued_records() > 0 {
             runtime::sleep(FLUSH_CHECK_INTERVAL).await;

@@ -2,10 +2,11 @@
 
 use coord::security::Principal;
 use coord::znode::{Requester, ZnodeChange};
+use futures::future::LocalBoxFuture;
 use protocol::zookeeper::ErrorCode;
 use serde_json::{Value, json};
 
-use crate::audit::{Actor, Change, Outcome, Pending, ZOOKEEPER_LISTENER, clip, is_node};
+use crate::audit::{self, Actor, Change, Limit, Outcome, Pending, ZOOKEEPER_LISTENER, clip};
 use crate::security::Session;
 
 /// The session for a client's admin requests. It is privileged, because the tree has authorized them. The
@@ -32,15 +33,26 @@ pub fn outcome(result: Result<(), ErrorCode>) -> Outcome {
     }
 }
 
-pub(crate) fn record(change: &ZnodeChange) {
+/// Records a rejected change. For an accepted one, returns the future that records it after its commit.
+pub(crate) fn begin(change: &ZnodeChange) -> Option<LocalBoxFuture<'static, ()>> {
     let session = session(&change.requester);
-    if is_node(&session) {
-        return;
+    if session.is_node() {
+        return None;
     }
     let (operation, old, new) = match &change.acls {
         Some([old, new]) => ("SetZnodeAcl", json!(old), json!(new)),
         None => ("SetZnode", Value::Null, Value::Null),
     };
     let changes = vec![Change::new("znode", &change.path, &old, &new)];
-    Pending::new(Actor::new(&session, ""), operation, changes).finish(&outcome(change.result));
+    let mut pending = Pending::new(Actor::new(&session, ""), operation, changes);
+    if change.result.is_err() {
+        pending.finish(&outcome(change.result));
+        return None;
+    }
+    // Any client may change the ACLs of its own znodes.
+    pending.limit = Some(Limit::Application);
+    Some(Box::pin(async move {
+        pending.finish(&Outcome::Success);
+        audit::wait_until_committed().await;
+    }))
 }

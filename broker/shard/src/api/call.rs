@@ -17,7 +17,10 @@ use futures::future::LocalBoxFuture;
 use protocol::frame::{decode_request_header, encode_response};
 use protocol::messages::RequestHeader;
 use protocol::{ApiKey, Decoder, Message, Request};
+use uuid::Uuid;
 
+use super::offsets::rewind::RewindObserver;
+use crate::net::activity::TopicUse;
 use crate::net::{Connection, DispatchOutcome};
 use crate::security::Session;
 use crate::shard::Shard;
@@ -107,6 +110,8 @@ pub struct Call {
     pub authorizer_config: AuthorizerConfigSource,
     /// The longest pause of the connection that this request has caused; the response reports at least this.
     pub throttle_time_ms: Cell<i32>,
+    /// Set by the audit log for a commit without membership.
+    pub rewind_observer: Cell<Option<RewindObserver>>,
     pub(super) frame: Bytes,
     pub(super) body_offset: usize,
 }
@@ -154,6 +159,7 @@ impl Call {
             correlation_id: header.correlation_id,
             authorizer_config: AuthorizerConfigSource::Local,
             throttle_time_ms: Cell::new(0),
+            rewind_observer: Cell::new(None),
             frame: frame.clone(),
             body_offset: frame.len() - body_bytes,
         }
@@ -199,6 +205,13 @@ impl Call {
     pub fn record_affinity(&self, owner: ShardId) {
         if let Some(connection) = &self.connection {
             connection.record_affinity(owner, self.shard.shard_count());
+        }
+    }
+
+    /// Records that the request uses a topic, which must exist and be authorized.
+    pub(crate) fn record_topic(&self, id: Uuid, usage: TopicUse) {
+        if let Some(connection) = &self.connection {
+            connection.record_topic(id, usage);
         }
     }
 

@@ -14,6 +14,7 @@ use broker_runtime::join_all;
 use broker_runtime::placement::ShardId;
 use bytes::Bytes;
 use coord::coordinator::{Coordinator, Now, OutputOf, ReplyToken, RequestContext};
+use futures::future::LocalBoxFuture;
 use protocol::wire::Few;
 use protocol::{Decoder, Encoder, ErrorCode, Request};
 use tokio::sync::oneshot;
@@ -146,6 +147,25 @@ where
     call.shard.mesh.call(location.owner, read).await
 }
 
+/// Starts `query` on the coordinator of `key`, ahead of any request that this shard submits later. Yields
+/// `None` if the coordinator is unavailable.
+pub fn inspect<C: Coordinator, R: Send + 'static>(
+    call: &Call,
+    key: &str,
+    query: impl FnOnce(&C, &str) -> R + Send + 'static,
+) -> LocalBoxFuture<'static, Option<R>>
+where
+    Shard: CoordinatorHost<C>,
+{
+    let Ok(location) = locate_coordinator::<_, C>(&*call.shard, key) else {
+        return Box::pin(std::future::ready(None));
+    };
+    let key = key.to_owned();
+    Box::pin(call.shard.mesh.call(location.owner, move |shard: &Rc<Shard>| {
+        operations::inspect(shard, location.partition, move |coordinator: &C| query(coordinator, &key))
+    }))
+}
+
 /// Queries the coordinators of many keys, each coordinator once, and returns one result per key.
 ///
 /// `query` receives the indexes into `keys` that belong to its coordinator, and returns one row for each.
@@ -245,7 +265,7 @@ pub fn unexpected_reply(call: &Call, reply: &impl Debug) -> FatalRequestError {
 }
 
 /// Formats an address like Java's `InetAddress`, as Kafka does for a client's host.
-fn java_address(address: IpAddr) -> String {
+pub fn java_address(address: IpAddr) -> String {
     match address.to_canonical() {
         IpAddr::V4(address) => format!("/{address}"),
         IpAddr::V6(address) => {

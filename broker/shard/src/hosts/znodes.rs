@@ -15,6 +15,7 @@ use coord::znode::words::{ServerInfo, TargetServer};
 use coord::znode::{
     AdminRequest, ConnectionId, Delivery, Output, Requester, ZnodeChange, ZnodeCoordinator, ZnodeRecord,
 };
+use futures::future::LocalBoxFuture;
 
 use crate::shard::Shard;
 
@@ -51,8 +52,8 @@ impl ZnodeHost for Shard {
         self.control.run_znode_command(Rc::clone(self), connection, requester, command);
     }
 
-    fn audit_znode_change(&self, change: &ZnodeChange) {
-        self.control.audit_znode_change(change);
+    fn audit_znode_change(&self, change: &ZnodeChange) -> Option<LocalBoxFuture<'static, ()>> {
+        self.control.audit_znode_change(change)
     }
 
     fn server_info(&self, target: TargetServer) -> ServerInfo {

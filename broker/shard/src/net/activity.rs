@@ -13,8 +13,6 @@ pub const CLIENT_ID_BYTES_MAX: usize = 256;
 const TOPICS_MAX: usize = 256;
 /// A topic is in use for this long after its last request.
 const TOPIC_EXPIRY_S: u32 = 600;
-/// The API key, the API version and the correlation id precede the client id in a request header.
-const CLIENT_ID_OFFSET: usize = 8;
 
 /// How a connection uses a topic.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -43,7 +41,7 @@ pub struct Activity {
     pub throttled_ms: u64,
     /// Set once the TLS handshake has completed.
     pub tls_cipher: Option<CipherSuite>,
-    /// As sent in the last request, so it may be invalid UTF-8.
+    /// That of the last request. Truncation may leave invalid UTF-8.
     pub client_id: Vec<u8>,
     /// Sorted by id and usage. Expired entries stay until the list is full.
     topics: Vec<UsedTopic>,
@@ -66,10 +64,8 @@ impl Activity {
         }
     }
 
-    /// Records a request. `frame` must start with a request header: a raw SASL message can hold a password.
-    pub(super) fn record_request(&mut self, frame: &[u8], now: Instant) {
-        self.last_request_at = now;
-        let client_id = client_id(frame).unwrap_or_default();
+    pub(super) fn record_client_id(&mut self, client_id: &str) {
+        let client_id = &client_id.as_bytes()[..client_id.len().min(CLIENT_ID_BYTES_MAX)];
         if self.client_id != client_id {
             self.client_id = client_id.to_vec();
         }
@@ -122,12 +118,6 @@ fn is_recent(then_s: u32, now_s: u32) -> bool {
     now_s.saturating_sub(then_s) < TOPIC_EXPIRY_S
 }
 
-/// The truncated client id of a request; `None` if it is null or malformed.
-fn client_id(frame: &[u8]) -> Option<&[u8]> {
-    let (length, rest) = frame.get(CLIENT_ID_OFFSET..)?.split_first_chunk()?;
-    rest.get(..usize::try_from(i16::from_be_bytes(*length)).ok()?.min(CLIENT_ID_BYTES_MAX))
-}
-
 #[cfg(test)]
 mod tests {
     use std::time::Duration;
@@ -135,13 +125,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_client_id_is_truncated_and_a_malformed_one_is_ignored() {
-        let frame = |length: i16, bytes| [&[0; 8][..], &length.to_be_bytes(), &vec![b'x'; bytes]].concat();
-        assert_eq!(client_id(&frame(2, 5)), Some(&b"xx"[..]));
-        assert_eq!(client_id(&frame(1000, 1000)).map(<[u8]>::len), Some(CLIENT_ID_BYTES_MAX));
-        for malformed in [frame(-1, 5), frame(6, 5), vec![0; 9], Vec::new()] {
-            assert_eq!(client_id(&malformed), None);
-        }
+    fn a_client_id_is_truncated() {
+        let mut activity = Activity::new(Instant::now());
+        activity.record_client_id(&"€".repeat(1000));
+        assert_eq!(activity.client_id.len(), CLIENT_ID_BYTES_MAX);
     }
 
     #[test]
@@ -158,7 +145,7 @@ mod tests {
 
         let later = start + Duration::from_secs(TOPIC_EXPIRY_S.into());
         assert_eq!(activity.topics(later).count(), 0);
-        activity.record_request(&[], later);
+        activity.last_request_at = later;
         let [new, kept] =
             [(Uuid::from_u128(1), TopicUse::Produce), (Uuid::from_u128(999), TopicUse::Consume)];
         for (id, usage) in [kept, new, new] {

@@ -190,6 +190,11 @@ impl Connection {
         }
     }
 
+    /// Records the client id of a request.
+    pub fn record_client_id(&self, client_id: &str) {
+        self.activity.borrow_mut().record_client_id(client_id);
+    }
+
     /// Records that a request uses a topic, which must exist and be authorized.
     pub fn record_topic(&self, id: Uuid, usage: TopicUse) {
         self.activity.borrow_mut().record_topic(id, usage);

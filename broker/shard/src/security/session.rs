@@ -67,6 +67,11 @@ impl Session {
         Session { client_address, listener, ..Session::for_node() }
     }
 
+    /// Whether this is the session of a node's own requests.
+    pub fn is_node(&self) -> bool {
+        self.is_privileged && *self.listener == *broker_config::CLUSTER_LISTENER
+    }
+
     /// The principal and host that ACLs are matched against.
     pub fn requester(&self) -> Requester<'_> {
         Requester { principal: &self.principal, host: self.client_address }

@@ -67,8 +67,8 @@ pub trait ControlPlane {
         command: AdminRequest,
     );
 
-    /// Writes a change of the znode tree to the audit log.
-    fn audit_znode_change(&self, change: &ZnodeChange);
+    /// See [`broker_engine::znodes::ZnodeHost::audit_znode_change`].
+    fn audit_znode_change(&self, change: &ZnodeChange) -> Option<LocalBoxFuture<'static, ()>>;
 
     /// The data for the responses to ZooKeeper's four-letter commands.
     fn znode_server_info(&self, shard: &Shard, target: TargetServer) -> ServerInfo;

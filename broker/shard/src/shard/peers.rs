@@ -12,6 +12,7 @@
 //! | 2 | nothing | JSON: `NodeSecurity`, for the active controller |
 //! | 3 | a client instance id, or nothing | JSON: see [`crate::client_metrics::Collector::report`] |
 //! | 4 | as 0, followed by a user's [`Session`] | as 0 |
+//! | 5 | as 4, with an operator's address and listener | as 0 |
 //!
 //! Status 0 is success. With status 1, the content is a UTF-8 error message.
 
@@ -27,7 +28,7 @@ use futures::future::LocalBoxFuture;
 use crate::security::Session;
 use crate::shard::Shard;
 
-/// A Kafka request of a node or an operator, which has all permissions.
+/// A Kafka request of a node, which has all permissions.
 pub const KAFKA_REQUEST: u8 = 0;
 /// A request for the metrics history.
 pub const HISTORY: u8 = 1;
@@ -38,6 +39,8 @@ pub const CLIENT_METRICS: u8 = 3;
 /// A Kafka request of a user. It is a separate kind because earlier releases would ignore the session and
 /// grant everything.
 pub const USER_REQUEST: u8 = 4;
+/// A Kafka request of an operator. It has all permissions, and is audited.
+pub const OPERATOR_REQUEST: u8 = 5;
 
 pub const STATUS_OK: u8 = 0;
 
@@ -81,6 +84,14 @@ pub fn forward_to_node<'a>(
     frame: Bytes,
 ) -> LocalBoxFuture<'a, Result<Vec<Bytes>, PeerError>> {
     Box::pin(async move {
+        if session.is_privileged && !session.is_node() {
+            let request = Session { is_privileged: false, ..session.clone() }.append_to(&frame);
+            match send_request(shard, node, OPERATOR_REQUEST, &request).await {
+                // Releases up to 0.3.0 have no audit log, and serve an operator like a node.
+                Err(error @ PeerError::Rejected(_)) if error.suggests_older_release() => {}
+                response => return Ok(vec![response?]),
+            }
+        }
         let kind = if session.is_privileged { KAFKA_REQUEST } else { USER_REQUEST };
         let response = send_request(shard, node, kind, &session.append_to(&frame)).await?;
         Ok(vec![response])

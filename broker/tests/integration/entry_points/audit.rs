@@ -27,7 +27,7 @@ fn wait_until_written(node: &RunningBroker) {
 }
 
 /// The records of the topic, without those that a retry has duplicated.
-fn read(broker: &RunningBroker) -> Vec<Value> {
+pub(super) fn read(broker: &RunningBroker) -> Vec<Value> {
     wait_until_written(broker);
     let page = get(broker, &format!("/v1/topics/{AUDIT_TOPIC}/records?oldest&limit=500"));
     let rows = page["records"].as_array().expect("a list");
@@ -51,12 +51,12 @@ pub(super) fn all_records(deployment: &Deployment) -> Vec<Value> {
 }
 
 /// The operation, resource, old value, new value and outcome of each record.
-fn changes(broker: &RunningBroker) -> Vec<Value> {
+pub(super) fn changes(broker: &RunningBroker) -> Vec<Value> {
     let fields = ["operation", "resource", "old", "new", "outcome"];
     read(broker).iter().map(|record| fields.iter().map(|field| record[field].clone()).collect()).collect()
 }
 
-fn start(flags: &[&str]) -> RunningBroker {
+pub(super) fn start(flags: &[&str]) -> RunningBroker {
     RunningBroker::start(&[&["--set", ENABLE_TOPIC], flags].concat())
 }
 
@@ -297,12 +297,10 @@ fn an_operators_change_has_one_record_on_whichever_node_handles_it() {
     };
     // One node is the group's coordinator, and the others send the request to it.
     (1..=3).for_each(|id| drop(http(cluster.node(id), "DELETE", "/v1/group?id=g", &[], "")));
-    for id in 1..=3 {
-        let deletions = records(&cluster, id, "DeleteGroups");
-        assert!(deletions.iter().all(|record| record["principal"] == "operator"), "{deletions:?}");
-        let successes = deletions.iter().filter(|record| record["outcome"] == "success").count();
-        assert_eq!((deletions.is_empty(), successes), (false, usize::from(id == 1)), "{deletions:?}");
-    }
+    let deletions = Vec::from_iter((1..=3).flat_map(|id| records(&cluster, id, "DeleteGroups")));
+    assert!(deletions.iter().all(|record| record["principal"] == "operator"), "{deletions:?}");
+    let successes = deletions.iter().filter(|record| record["outcome"] == "success").count();
+    assert_eq!((deletions.len(), successes), (3, 1), "{deletions:?}");
 
     cluster.kill(2);
     cluster.kill(3);

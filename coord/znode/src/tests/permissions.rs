@@ -27,6 +27,15 @@ fn is_denied(server: &mut Server, client: &Client, request: &Request<'_>) -> boo
 }
 
 #[test]
+fn an_acl_change_whose_append_is_rejected_is_audited_as_failed() {
+    let (mut server, client) = tree("/p", ALL);
+    server.rejects_appends = true;
+    server.send(&client, 1, &Request::SetAcl { path: "/p", acl: vec![Acl::OPEN], version: -1 });
+    let results = Vec::from_iter(server.core.take_changes().iter().map(|change| change.result.is_ok()));
+    assert_eq!(results, [true, false]);
+}
+
+#[test]
 fn each_request_needs_the_permission_that_zookeeper_requires() {
     let path = "/p/child";
     let ops = [

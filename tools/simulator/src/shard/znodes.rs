@@ -63,7 +63,9 @@ impl ZnodeHost for Shard {
         unreachable!("no client sends a four-letter word")
     }
 
-    fn audit_znode_change(&self, _: &ZnodeChange) {}
+    fn audit_znode_change(&self, _: &ZnodeChange) -> Option<futures::future::LocalBoxFuture<'static, ()>> {
+        None
+    }
 
     fn submit_cluster_command(self: &Rc<Self>, _: ConnectionId, _: Requester, _: AdminRequest) {
         unreachable!("topics are not exposed as znodes")

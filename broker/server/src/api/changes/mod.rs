@@ -1,7 +1,8 @@
 //! Audits the Kafka requests that make administrative changes: one record per resource, with the old value
-//! from the image, the new value from the request, and the outcome from the response.
+//! from the image or a probe, the new value from the request, and the outcome from the response.
 //!
-//! `topics`, `configs`, `security`, `groups` and `cluster` describe the requests of their subjects.
+//! - `topics`, `configs`, `security`, `groups` and `cluster` describe the requests of their subjects;
+//! - `applications` selects among the requests that applications send too; `execute` runs a request.
 
 /// Decodes the response for `$read`, which stores its error codes in [`Results`].
 macro_rules! reader {
@@ -15,21 +16,26 @@ macro_rules! reader {
     };
 }
 
+mod applications;
 mod cluster;
 mod configs;
+mod execute;
 mod groups;
 mod security;
 mod topics;
 
 use std::collections::HashMap;
 
-use bytes::Bytes;
 use coord::metadata::MetadataImage;
+use futures::future::LocalBoxFuture;
 use protocol::ApiKey;
 use serde_json::Value;
 
 use super::call::{Call, FatalRequestError};
-use crate::audit::{Actor, Change, Outcome, Pending, clip, is_node};
+use crate::audit::{Change, Outcome, clip};
+use crate::net::DispatchOutcome;
+
+pub(super) use execute::execute;
 
 /// The limit on the resources of one request. A larger one is refused rather than audited in part.
 const CHANGES_MAX: usize = 100_000;
@@ -45,8 +51,25 @@ type Describer = fn(&Call, &MetadataImage) -> Described;
 struct Description {
     changes: Vec<Change>,
     read: ResponseReader,
-    /// An OffsetFetch request for the old value, which is not in the image.
-    offset_query: Option<Bytes>,
+    /// One for each change, or none if the old values are in the image.
+    probes: Vec<Probe>,
+    on_success: Option<Box<dyn FnOnce()>>,
+}
+
+/// A query of the shard that owns a resource. It starts when it is created, and so precedes the request.
+type Probe = LocalBoxFuture<'static, Option<Finding>>;
+
+/// The state of a resource before its change.
+struct Finding {
+    old: Value,
+    /// Whether the change rewinds offsets, removes another member or fences another producer.
+    is_disruptive: bool,
+}
+
+impl Finding {
+    fn old(old: Value) -> Finding {
+        Finding { old, is_disruptive: false }
+    }
 }
 
 fn describe(changes: impl IntoIterator<Item = Change>, read: ResponseReader) -> Described {
@@ -60,7 +83,12 @@ fn describe(changes: impl IntoIterator<Item = Change>, read: ResponseReader) -> 
             "the request changes more than {CHANGES_MAX} resources or {CHANGES_BYTES_MAX} bytes of values"
         ))
     })?;
-    Ok(Some(Description { changes, read, offset_query: None }))
+    Ok(Some(Description { changes, read, probes: Vec::new(), on_success: None }))
+}
+
+/// Adds the probes, which start only if the request is within the limits.
+fn with_probes(described: Described, probes: impl Iterator<Item = Probe>) -> Described {
+    Ok(described?.map(|description| Description { probes: probes.collect(), ..description }))
 }
 
 /// What a response reports.
@@ -82,6 +110,15 @@ struct Results {
 }
 
 impl Results {
+    /// Without a response, all outcomes are unknown.
+    fn read(read: ResponseReader, response: &DispatchOutcome, version: i16) -> Results {
+        let mut results = Results::default();
+        if let DispatchOutcome::Respond(segments) = response {
+            read(&segments.concat(), version, &mut results);
+        }
+        results
+    }
+
     fn add(&mut self, resource_type: &'static str, name: &str, codes: impl IntoIterator<Item = i16>) {
         let known = self.by_name.entry((resource_type, clip(name))).or_default();
         for code in codes {
@@ -99,58 +136,6 @@ impl Results {
             (Some(0) | None, Some(codes), _) => Outcome::from_codes(codes),
             (Some(0) | None, None, Some(code)) => Outcome::from_codes(&[*code]),
             (whole, ..) => Outcome::from_codes(whole.as_slice()),
-        }
-    }
-}
-
-/// An audited request in progress.
-pub(super) struct AuditedRequest {
-    pending: Pending,
-    version: i16,
-    read: ResponseReader,
-    /// A request to the same node, whose response goes to [`AuditedRequest::set_old_offsets`]. It must be
-    /// started before the audited request.
-    pub(super) offset_query: Option<Bytes>,
-}
-
-impl AuditedRequest {
-    /// Returns `None` if the request is not audited. An audited request that cannot be described fails.
-    #[inline]
-    pub(super) fn begin(call: &Call) -> Result<Option<AuditedRequest>, FatalRequestError> {
-        let Some(describer) = describer(call.key).filter(|_| !is_node(&call.session)) else {
-            return Ok(None);
-        };
-        if groups::is_application_request(call) {
-            return Ok(None);
-        }
-        Ok(describer(call, &call.shard.image())?.map(|Description { changes, read, offset_query }| {
-            crate::audit::topic::warn_if_bypassed(&call.shard);
-            let pending =
-                Pending::new(Actor::new(&call.session, &call.client_id()), call.key.name(), changes);
-            AuditedRequest { pending, version: call.version, read, offset_query }
-        }))
-    }
-
-    pub(super) fn set_old_offsets(&mut self, response: &[u8]) {
-        let old = groups::committed_offsets(response);
-        self.pending.changes.iter_mut().for_each(|change| change.set_old(&old));
-    }
-
-    /// Writes the records. `response` includes its length prefix.
-    pub(super) fn finish(mut self, response: &[u8]) {
-        let mut results = Results::default();
-        (self.read)(response, self.version, &mut results);
-        for (position, mut change) in std::mem::take(&mut self.pending.changes).into_iter().enumerate() {
-            if let Some(matches) = results.matches.get(&position) {
-                for (matched, code) in matches {
-                    self.pending.record(matched, &Outcome::from_codes(&[*code]));
-                }
-                continue;
-            }
-            if let Some(new) = &results.new {
-                change.set_new(new);
-            }
-            self.pending.record(&change, &results.outcome(position, &change));
         }
     }
 }
@@ -180,8 +165,9 @@ fn describer(key: ApiKey) -> Option<Describer> {
         ApiKey::OffsetDelete => groups::delete_offsets,
         ApiKey::AlterShareGroupOffsets => groups::reset_share_offsets,
         ApiKey::DeleteShareGroupOffsets => groups::delete_share_offsets,
-        ApiKey::LeaveGroup => groups::remove_members,
-        ApiKey::InitProducerId => groups::fence_producer,
+        ApiKey::LeaveGroup => applications::remove_members,
+        ApiKey::ConsumerGroupHeartbeat => applications::leave_by_heartbeat,
+        ApiKey::InitProducerId => applications::fence_producer,
         ApiKey::UpdateFeatures => cluster::update_features,
         ApiKey::UnregisterBroker => cluster::unregister_broker,
         ApiKey::UnregisterController => cluster::unregister_controller,
@@ -224,10 +210,10 @@ mod tests {
         let reads = "Fetch OffsetFetch FindCoordinator ApiVersions OffsetForLeaderEpoch ConsumerGroupDescribe \
             ShareGroupDescribe StreamsGroupDescribe VerifyLog VerifyRestorePoint SchemaLog";
         let of_applications = "Produce CopyRecords JoinGroup Heartbeat SyncGroup SaslHandshake SaslAuthenticate \
-            AddPartitionsToTxn AddOffsetsToTxn EndTxn TxnOffsetCommit ConsumerGroupHeartbeat ShareGroupHeartbeat \
+            AddPartitionsToTxn AddOffsetsToTxn EndTxn ShareGroupHeartbeat \
             ShareFetch ShareAcknowledge GetTelemetrySubscriptions PushTelemetry \
             StreamsGroupTopologyDescriptionUpdate";
-        let audited_by_their_handlers = "Metadata StreamsGroupHeartbeat SchemaRegistry";
+        let audited_by_their_handlers = "Metadata StreamsGroupHeartbeat SchemaRegistry TxnOffsetCommit";
         let declared = [reads, of_applications, audited_by_their_handlers].join(" ");
         for api in SUPPORTED_APIS {
             let name = api.key.name();

@@ -99,10 +99,6 @@ pub(super) fn alter_quotas(call: &Call, image: &MetadataImage) -> Described {
 
 /// The values are the iteration counts by mechanism.
 pub(super) fn alter_credentials(call: &Call, image: &MetadataImage) -> Described {
-    // The console needs a request for each mechanism, and records them as one change.
-    if call.connection.is_none() && call.client_id() == "console" {
-        return Ok(None);
-    }
     let request: messages::AlterUserScramCredentialsRequest<'_> = call.decode()?;
     let deletions = request.deletions.iter().map(|row| (&*row.name, row.mechanism, None));
     let upsertions = request.upsertions.iter().map(|row| (&*row.name, row.mechanism, Some(row.iterations)));

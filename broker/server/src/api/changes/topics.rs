@@ -3,15 +3,25 @@
 //! A topic without partitions has no record where errors are reported per partition. Its outcome would be
 //! unknown even for a client without permissions, and such records are not rate-limited.
 
+use std::collections::BTreeSet;
+use std::rc::Rc;
+
+use broker_engine::data::host::AppendHost;
+use broker_engine::data::partitions::find_leader_partition;
+use broker_runtime::join_all;
 use coord::config::ConfigResourceType;
 use coord::metadata::{MetadataImage, PartitionImage, TopicImage};
-use protocol::messages;
+use coord::names::AUDIT_TOPIC;
+use coord::security::{Operation, ResourceType};
+use protocol::messages::delete_records::DeleteRecordsTopic;
+use protocol::{ErrorCode, messages};
 use serde_json::{Value, json};
 use storage::PartitionId;
 
-use super::{Described, configs, describe};
+use super::{Described, Finding, Probe, configs, describe, with_probes};
 use crate::api::call::Call;
 use crate::audit::Change;
+use crate::shard::Shard;
 
 const TOPIC: &str = "topic";
 
@@ -101,9 +111,10 @@ pub(super) fn create_partitions(call: &Call, image: &MetadataImage) -> Described
     describe(changes, read)
 }
 
-pub(super) fn delete_records(call: &Call, _: &MetadataImage) -> Described {
+pub(super) fn delete_records(call: &Call, image: &MetadataImage) -> Described {
     let request: messages::DeleteRecordsRequest<'_> = call.decode()?;
-    let changes = request.topics.iter().filter(|topic| !topic.partitions.is_empty()).map(|topic| {
+    let topics = || request.topics.iter().filter(|topic| !topic.partitions.is_empty());
+    let changes = topics().map(|topic| {
         let offsets =
             by_partition(topic.partitions.iter().map(|row| (row.partition_index, row.offset.into())));
         Change::new(TOPIC, &topic.name, &Value::Null, &json!({ "start_offsets": offsets }))
@@ -113,7 +124,27 @@ pub(super) fn delete_records(call: &Call, _: &MetadataImage) -> Described {
             results.add(TOPIC, &topic.name, topic.partitions.iter().map(|row| row.error_code));
         }
     });
-    describe(changes, read)
+    with_probes(describe(changes, read), topics().map(|topic| probe_start_offsets(call, image, topic)))
+}
+
+/// The log start offsets of the partitions that this broker leads and the client may truncate.
+fn probe_start_offsets(call: &Call, image: &MetadataImage, requested: &DeleteRecordsTopic<'_>) -> Probe {
+    let is_authorized = call.is_authorized(Operation::Delete, ResourceType::Topic, &requested.name);
+    let Some(topic) = image.topic(&requested.name).filter(|_| is_authorized) else {
+        return Box::pin(std::future::ready(None));
+    };
+    let indexes = BTreeSet::from_iter(requested.partitions.iter().map(|row| row.partition_index));
+    let leaders =
+        indexes.into_iter().filter_map(|index| find_leader_partition(&call.shard, topic, index).ok());
+    let queries = Vec::from_iter(leaders.map(|leader| {
+        call.shard.mesh.call(leader.owner, move |shard: &Rc<Shard>| {
+            let start = shard.log(&leader.id).map(|log| log.offsets().log_start_offset.0);
+            std::future::ready((leader.id.partition.0, json!(start)))
+        })
+    }));
+    Box::pin(async {
+        Some(Finding::old(json!({ "start_offsets": by_partition(join_all(queries).await.into_iter()) })))
+    })
 }
 
 pub(super) fn elect_leaders(call: &Call, image: &MetadataImage) -> Described {
@@ -123,20 +154,25 @@ pub(super) fn elect_leaders(call: &Call, image: &MetadataImage) -> Described {
         results.whole = Some(response.error_code);
         for topic in &response.replica_election_results {
             let codes = topic.partition_result.iter().map(|row| row.error_code);
+            let codes = codes.filter(|code| *code != ErrorCode::ELECTION_NOT_NEEDED.0);
             results.add(TOPIC, &topic.topic, codes.clone());
             results.add("cluster", "", codes);
         }
     });
-    let Some(topics) = &request.topic_partitions else {
-        return describe([Change::new("cluster", "", &Value::Null, &json!({ "election": election }))], read);
+    let change = |topic: &str, indexes: &[i32]| {
+        let leader = |index: &i32| Some((*index, partition(image, topic, *index)?.leader.0.into()));
+        let leaders = by_partition(indexes.iter().filter_map(leader));
+        let new = json!({ "election": election, "partitions": indexes });
+        Change::new(TOPIC, topic, &json!({ "leaders": leaders }), &new)
     };
-    let changes = topics.iter().map(|topic| {
-        let leader = |index: &i32| Some((*index, partition(image, &topic.topic, *index)?.leader.0.into()));
-        let leaders = by_partition(topic.partitions.iter().filter_map(leader));
-        let new = json!({ "election": election, "partitions": topic.partitions });
-        Change::new(TOPIC, &topic.topic, &json!({ "leaders": leaders }), &new)
-    });
-    describe(changes, read)
+    if let Some(topics) = &request.topic_partitions {
+        return describe(topics.iter().map(|topic| change(&topic.topic, &topic.partitions)), read);
+    }
+    // An unclean election can discard audit records, so the log must show that it had one.
+    let has_no_leader = partition(image, AUDIT_TOPIC, 0).is_some_and(|state| !state.leader.is_some());
+    let audit_log = (election == "unclean" && has_no_leader).then(|| change(AUDIT_TOPIC, &[0]));
+    let cluster = Change::new("cluster", "", &Value::Null, &json!({ "election": election }));
+    describe(audit_log.into_iter().chain([cluster]), read)
 }
 
 pub(super) fn reassign(call: &Call, image: &MetadataImage) -> Described {
@@ -161,12 +197,16 @@ pub(super) fn reassign(call: &Call, image: &MetadataImage) -> Described {
     describe(changes, read)
 }
 
-pub(super) fn move_replicas(call: &Call, _: &MetadataImage) -> Described {
+pub(super) fn move_replicas(call: &Call, image: &MetadataImage) -> Described {
     let request: messages::AlterReplicaLogDirsRequest<'_> = call.decode()?;
     let changes = request.dirs.iter().flat_map(|dir| {
         dir.topics.iter().filter(|topic| !topic.partitions.is_empty()).map(move |topic| {
             let new = json!({ "log_dir": crate::audit::clip(&dir.path), "partitions": topic.partitions });
-            Change::new(TOPIC, &topic.name, &Value::Null, &new)
+            let old = topic.partitions.iter().filter_map(|index| {
+                let position = call.shard.directory_of(partition(image, &topic.name, *index)?)?;
+                Some((*index, call.shard.broker.data_dirs.path(position).to_string_lossy().into()))
+            });
+            Change::new(TOPIC, &topic.name, &json!({ "log_dirs": by_partition(old) }), &new)
         })
     });
     let read = reader!(AlterReplicaLogDirsResponse, |response, results| {

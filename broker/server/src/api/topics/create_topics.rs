@@ -57,7 +57,7 @@ pub(crate) async fn handle(call: Call) -> HandlerResult {
 pub(crate) fn take_denied(call: &Call, request: &mut CreateTopicsRequest<'_>) -> Vec<String> {
     let may_create_any = call.is_authorized(Operation::Create, ResourceType::Cluster, CLUSTER_NAME);
     let may_create = |name: &str| {
-        let is_reserved = names::is_reserved(name) && !crate::audit::is_node(&call.session);
+        let is_reserved = names::is_reserved(name) && !call.session.is_node();
         !is_reserved
             && (may_create_any || call.authorize(Operation::Create, ResourceType::Topic, name).is_ok())
     };

@@ -23,7 +23,7 @@ use serde_json::{Value, json};
 use uuid::Uuid;
 
 use crate::api::call::{Call, HandlerResult};
-use crate::audit::{Actor, Change, Outcome, Pending};
+use crate::audit::{self, Actor, Change, Outcome, Pending};
 use crate::net::DispatchOutcome;
 use crate::shard::{Shard, lost_leaders};
 
@@ -97,9 +97,10 @@ async fn auto_create(call: &Call, topics: Vec<NewTopic>) -> HashMap<String, Erro
             ErrorCode::TOPIC_ALREADY_EXISTS => {
                 failures.remove(&change.resource);
             }
-            code => pending.record(&change, &Outcome::from_codes(&[code.0])),
+            code => pending.record(change, &Outcome::from_codes(&[code.0])),
         }
     }
+    audit::wait_until_committed().await;
     failures
 }
 

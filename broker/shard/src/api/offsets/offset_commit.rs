@@ -15,6 +15,7 @@ use protocol::messages::offset_commit::{
     OffsetCommitResponsePartition, OffsetCommitResponseTopic,
 };
 
+use super::rewind;
 use super::topic_ids::{TopicNames, check_commit};
 use crate::api::call::{Call, FatalRequestError, HandlerResult};
 use crate::api::coordinate::{self, CoordinatorRequest, ReplyMode};
@@ -58,13 +59,24 @@ async fn commit(
     submitted: CoordinatorRequest,
     names: TopicNames,
 ) -> Result<OffsetCommitResponse<'static>, FatalRequestError> {
+    let observer = call.rewind_observer.take();
     let commit = coordinate::submit::<GroupCoordinator, _>(
         call,
         &request.group_id,
         ReplyMode::Immediate,
         submitted,
         move |coordinator, context, request| {
-            coordinator.offset_commit(context, &with_names(request.decode(), &names))
+            let request = with_names(request.decode(), &names);
+            if let Some(observer) = observer {
+                let commits = request.topics.iter().flat_map(|topic| {
+                    topic
+                        .partitions
+                        .iter()
+                        .map(|row| (&*topic.name, row.partition_index, row.committed_offset))
+                });
+                rewind::report(observer, coordinator, &request.group_id, context.client_id, commits);
+            }
+            coordinator.offset_commit(context, &request)
         },
     );
     match commit.await {

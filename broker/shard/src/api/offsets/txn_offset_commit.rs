@@ -22,6 +22,7 @@ use protocol::messages::txn_offset_commit::{
     TxnOffsetCommitResponse, TxnOffsetCommitResponsePartition, TxnOffsetCommitResponseTopic,
 };
 
+use super::rewind;
 use super::topic_ids::{TopicNames, check_commit};
 use crate::api::call::{Call, FatalRequestError, HandlerResult};
 use crate::api::coordinate::{self, CoordinatorRequest};
@@ -89,11 +90,22 @@ async fn commit(
         producer: Producer { id: valid.producer_id, epoch: valid.producer_epoch },
         version: if version >= FIRST_VERSION_WITH_TRANSACTION_V2 { 2 } else { 0 },
     };
+    let observer = call.rewind_observer.take();
     let reply = call.shard.mesh.call(location.owner, move |shard: &Rc<Shard>| {
         let owner = Rc::clone(shard);
         let decision = move |coordinator: &mut GroupCoordinator, now, token| {
             let commit = |context: &RequestContext<'_>| {
-                coordinator.txn_offset_commit(context, &with_names(submitted.decode(), &names))
+                let request = with_names(submitted.decode(), &names);
+                if let Some(observer) = observer {
+                    let commits = request.topics.iter().flat_map(|topic| {
+                        topic
+                            .partitions
+                            .iter()
+                            .map(|row| (&*topic.name, row.partition_index, row.committed_offset))
+                    });
+                    rewind::report(observer, coordinator, &request.group_id, context.client_id, commits);
+                }
+                coordinator.txn_offset_commit(context, &request)
             };
             submitted.with_context(&owner, now, token, commit)
         };

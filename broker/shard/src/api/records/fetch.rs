@@ -275,9 +275,7 @@ fn find_readable(
     partition: &FetchPartition,
 ) -> Result<LocalPartition, ErrorCode> {
     let topic = call.find_readable_topic(image, topic_name(&partition.topic))?;
-    if let Some(connection) = &call.connection {
-        connection.record_topic(topic.id, TopicUse::Consume);
-    }
+    call.record_topic(topic.id, TopicUse::Consume);
     let replica = partitions::find_local_partition(&call.shard, topic, partition.partition)?;
     partitions::check_leader_epoch(partition.current_leader_epoch, replica.leader_epoch)?;
     let allows_follower = call.version >= FIRST_VERSION_WITH_RACKS;

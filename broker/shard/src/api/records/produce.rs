@@ -252,8 +252,8 @@ fn route(call: &Call, request: &ProduceRequest<'_>) -> (Few<RoutedAppend>, Few<A
         let topic = topic.and_then(|topic| {
             if topic.is_internal() { Err(ErrorCode::INVALID_TOPIC_EXCEPTION) } else { Ok(topic) }
         });
-        if let (Some(connection), Ok(topic)) = (&call.connection, topic) {
-            connection.record_topic(topic.id, TopicUse::Produce);
+        if let Ok(topic) = topic {
+            call.record_topic(topic.id, TopicUse::Produce);
         }
         for data in &topic_data.partition_data {
             let leader =

@@ -29,9 +29,7 @@ pub fn check_named_group(call: &Call, operation: Operation, group_id: &str) -> R
 pub(super) fn find_leader_partition(call: &Call, id: TopicIdPartition) -> Result<LeaderPartition, ErrorCode> {
     let image = call.shard.image();
     let topic = call.find_readable_topic(&image, TopicNameOrId::Id(id.topic_id))?;
-    if let Some(connection) = &call.connection {
-        connection.record_topic(topic.id, TopicUse::Consume);
-    }
+    call.record_topic(topic.id, TopicUse::Consume);
     partitions::find_leader_partition(&call.shard, topic, id.partition.0)
 }
 

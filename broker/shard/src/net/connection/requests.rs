@@ -246,7 +246,7 @@ impl Driver {
         let received_at = Instant::now();
         let api_key = match frame.first_chunk() {
             Some(key) if !self.connection.auth_state.borrow().awaits_raw_message() => {
-                self.connection.activity.borrow_mut().record_request(&frame, received_at);
+                self.connection.activity.borrow_mut().last_request_at = received_at;
                 i16::from_be_bytes(*key)
             }
             _ => ApiKey::SaslAuthenticate as i16,

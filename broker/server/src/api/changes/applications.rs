@@ -1,0 +1,186 @@
+//! Admin tools reset offsets, remove members and fence producers with the requests that applications send all
+//! the time. These are audited by their effect. A client id can add records, but cannot prevent them.
+
+use std::borrow::Cow;
+use std::hash::{BuildHasher, RandomState};
+use std::sync::{LazyLock, Mutex, MutexGuard, PoisonError};
+
+use broker_runtime::RecentMap;
+use coord::group::{Group, GroupCoordinator};
+use coord::metadata::MetadataImage;
+use coord::transaction::{TransactionCoordinator, TransactionState};
+use protocol::{ApiKey, ErrorCode, messages};
+use serde_json::{Value, json};
+
+use super::groups::GROUP;
+use super::{Described, Description, Finding, ResponseReader, describer};
+use crate::api::call::Call;
+use crate::api::coordinate::{inspect, java_address};
+use crate::audit::{Change, clip};
+
+/// For further groups, every commit counts as the first.
+const GROUPS_PER_CONNECTION_MAX: usize = 256;
+
+static HASHER: LazyLock<RandomState> = LazyLock::new(RandomState::new);
+
+/// When a request is recorded.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Scope {
+    Never,
+    /// If it moves an offset backward.
+    IfRewinding,
+    /// If a [`Finding`] is disruptive.
+    IfDisruptive,
+    Always,
+}
+
+/// Decodes only the first fields of frequent requests.
+#[inline]
+pub(super) fn scope(call: &Call) -> Scope {
+    match call.key {
+        ApiKey::OffsetCommit => match group_of_non_member(call) {
+            Some(group) if is_first_commit(call, &group) || is_from_admin_tool(call) => Scope::Always,
+            Some(_) => Scope::IfRewinding,
+            None => Scope::Never,
+        },
+        ApiKey::TxnOffsetCommit if txn_commit_generation(call).is_none_or(|id| id < 0) => Scope::IfRewinding,
+        ApiKey::ConsumerGroupHeartbeat if heartbeat_epoch(call).is_some_and(|epoch| epoch < 0) => {
+            Scope::IfDisruptive
+        }
+        ApiKey::ConsumerGroupHeartbeat => Scope::Never,
+        ApiKey::LeaveGroup | ApiKey::InitProducerId if !is_from_admin_tool(call) => Scope::IfDisruptive,
+        key if describer(key).is_some() => Scope::Always,
+        _ => Scope::Never,
+    }
+}
+
+/// Java's default client ids for applications contain the group id or the transactional id.
+fn is_from_admin_tool(call: &Call) -> bool {
+    let client_id = call.client_id();
+    !(client_id.starts_with("consumer-") || client_id.starts_with("producer-"))
+        && (client_id.contains("admin") || client_id == "brokerctl" || client_id == "console")
+}
+
+/// The group of an OffsetCommit request that is not from a member.
+fn group_of_non_member(call: &Call) -> Option<Cow<'_, str>> {
+    let mut body = call.decoder();
+    let group = body.string(call.key.is_flexible(call.version)).ok()?;
+    (call.version == 0 || body.int32().ok()? < 0).then_some(group)
+}
+
+/// Version 3 added the generation. It follows the transactional id, the group and the producer.
+fn txn_commit_generation(call: &Call) -> Option<i32> {
+    let mut body = (call.version >= 3).then(|| call.decoder())?;
+    body.string(true).and(body.string(true)).and(body.int64()).and(body.int16()).and(body.int32()).ok()
+}
+
+/// The member epoch follows the group and the member id. It is negative if the member leaves.
+fn heartbeat_epoch(call: &Call) -> Option<i32> {
+    let mut body = call.decoder();
+    body.string(true).and(body.string(true)).and(body.int32()).ok()
+}
+
+/// Whether this is the connection's first commit for the group without membership.
+fn is_first_commit(call: &Call, group: &str) -> bool {
+    let Some(connection) = &call.connection else { return false };
+    let (mut known, hash) = (connection.non_member_groups.borrow_mut(), HASHER.hash_one(group));
+    let is_first = !known.contains(&hash);
+    if is_first && known.len() < GROUPS_PER_CONNECTION_MAX {
+        known.push(hash);
+    }
+    is_first
+}
+
+pub(super) fn remove_members(call: &Call, _: &MetadataImage) -> Described {
+    let request: messages::LeaveGroupRequest<'_> = call.decode()?;
+    let members = request.members.iter().map(|row| (&*row.member_id, row.group_instance_id.as_deref()));
+    let read = reader!(LeaveGroupResponse, |response, results| {
+        results.whole = Some(response.error_code);
+        results.only = response.members.iter().map(|row| row.error_code).collect();
+    });
+    describe_removal(call, &request.group_id, members.chain([(&*request.member_id, None)]).collect(), read)
+}
+
+pub(super) fn leave_by_heartbeat(call: &Call, _: &MetadataImage) -> Described {
+    let request: messages::ConsumerGroupHeartbeatRequest<'_> = call.decode()?;
+    let read = reader!(ConsumerGroupHeartbeatResponse, |response, results| {
+        results.whole = Some(response.error_code);
+    });
+    describe_removal(
+        call,
+        &request.group_id,
+        vec![(&request.member_id, request.instance_id.as_deref())],
+        read,
+    )
+}
+
+/// A removal is disruptive if it names a member with another host or client id, or only an instance id.
+/// `members` has member ids and instance ids.
+fn describe_removal(
+    call: &Call,
+    group: &str,
+    members: Vec<(&str, Option<&str>)>,
+    read: ResponseReader,
+) -> Described {
+    let names = members.iter().map(|(id, instance)| instance.unwrap_or(id)).filter(|name| !name.is_empty());
+    let old = json!({ "members": names.map(clip).collect::<Value>() });
+    let changes = vec![Change::new(GROUP, group, &old, &Value::Null)];
+    let is_by_instance = members.iter().any(|(id, instance)| id.is_empty() && instance.is_some());
+    let ids: Vec<String> = members.iter().map(|(id, _)| (*id).to_owned()).collect();
+    let (host, client_id) = (java_address(call.client_address()), call.client_id().into_owned());
+    let probe = inspect(call, group, move |coordinator: &GroupCoordinator, group| {
+        let group = coordinator.group(group);
+        let mut clients = ids.iter().filter_map(|id| match group? {
+            Group::Classic(group) => {
+                group.member(id).map(|member| (&*member.client_host, &*member.client_id))
+            }
+            Group::Consumer(group) => {
+                group.members().get(&**id).map(|member| (&*member.client_host, &*member.client_id))
+            }
+            Group::Share(_) | Group::Streams(_) => None,
+        });
+        Finding { old, is_disruptive: is_by_instance || clients.any(|client| client != (&host, &client_id)) }
+    });
+    Ok(Some(Description { changes, read, probes: vec![probe], on_success: None }))
+}
+
+/// For the hash of each recent transactional id, a hash of the client that last initialized it on this node.
+fn producers() -> MutexGuard<'static, RecentMap<u64, u64>> {
+    static PRODUCERS: LazyLock<Mutex<RecentMap<u64, u64>>> = LazyLock::new(Mutex::default);
+    PRODUCERS.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// An initialization is disruptive if it aborts the transaction of an earlier producer, or takes the id from a
+/// client with another principal, address or client id. An unknown client counts as another.
+pub(super) fn fence_producer(call: &Call, _: &MetadataImage) -> Described {
+    let request: messages::InitProducerIdRequest<'_> = call.decode()?;
+    let Some(id) = request.transactional_id.as_deref() else { return Ok(None) };
+    let read = reader!(InitProducerIdResponse, |response, results| {
+        // With this error, the coordinator may have begun to abort the open transaction.
+        results.is_running = response.error_code == ErrorCode::CONCURRENT_TRANSACTIONS.0;
+        results.whole = Some(response.error_code);
+        results.new = (response.error_code == 0).then(
+            || json!({ "producer_id": response.producer_id, "producer_epoch": response.producer_epoch }),
+        );
+    });
+    let client = (call.session.principal.as_str(), call.client_address(), call.client_id());
+    let (key, client) = (HASHER.hash_one(id), HASHER.hash_one(client));
+    let (is_same_client, is_new_producer) = (producers().get(&key) == Some(&client), request.producer_id < 0);
+    let probe = inspect(call, id, move |coordinator: &TransactionCoordinator, id| {
+        let Some(stored) = coordinator.transaction(id) else { return Finding::old(Value::Null) };
+        Finding {
+            old: json!({
+                "producer_id": stored.producer.id,
+                "producer_epoch": stored.producer.epoch,
+                "state": stored.state.name(),
+            }),
+            is_disruptive: !is_same_client || is_new_producer && stored.state == TransactionState::Ongoing,
+        }
+    });
+    Ok(Some(Description {
+        changes: vec![Change::new("transactional-id", id, &Value::Null, &Value::Null)],
+        read,
+        probes: vec![probe],
+        on_success: Some(Box::new(move || *producers().get_or_default(&key) = client)),
+    }))
+}
