@@ -47,6 +47,20 @@ pub enum Group {
 }
 
 impl Group {
+    /// The host and the client id of a member.
+    pub fn member_client(&self, member_id: &str) -> Option<(&str, &str)> {
+        match self {
+            Group::Classic(group) => {
+                group.member(member_id).map(|member| (&*member.client_host, &*member.client_id))
+            }
+            Group::Consumer(group) => {
+                group.members().get(member_id).map(|member| (&*member.client_host, &*member.client_id))
+            }
+            Group::Share(group) => group.member_client(member_id),
+            Group::Streams(group) => group.member_client(member_id),
+        }
+    }
+
     pub fn group_type(&self) -> GroupType {
         match self {
             Group::Classic(_) => GroupType::Classic,

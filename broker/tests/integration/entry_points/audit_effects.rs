@@ -140,13 +140,24 @@ fn removing_another_clients_member_is_recorded_and_leaving_is_not() {
             ..Default::default()
         };
         for (client_id, epoch) in [("consumer-1", 0), (remover, -1)] {
+            let share = ShareGroupHeartbeatRequest {
+                group_id: "share".into(),
+                member_id: "m".into(),
+                member_epoch: epoch,
+                subscribed_topic_names: Some(vec!["t".into()]),
+                ..Default::default()
+            };
+            assert_eq!(call((&mut connection, client_id), &share, 1, |response| response.error_code), 0);
             heartbeat.member_epoch = epoch;
             assert_eq!(call((&mut connection, client_id), &heartbeat, 1, |response| response.error_code), 0);
         }
     }
     let found =
         read(&broker).into_iter().skip(1).map(|record| json!([record["resource"], record["client_id"]]));
-    assert_eq!(Vec::from_iter(found), [json!(["classic", "consumer-2"]), json!(["consumer", "consumer-2"])]);
+    assert_eq!(
+        Vec::from_iter(found),
+        ["classic", "share", "consumer"].map(|group| json!([group, "consumer-2"]))
+    );
 }
 
 #[test]

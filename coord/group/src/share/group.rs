@@ -68,6 +68,11 @@ pub struct ShareGroup {
 }
 
 impl ShareGroup {
+    pub(crate) fn member_client(&self, member_id: &str) -> Option<(&str, &str)> {
+        let subscription = &self.members.get(member_id)?.subscription;
+        Some((&subscription.client_host, &subscription.client_id))
+    }
+
     /// Whether the group has no members.
     pub fn is_empty(&self) -> bool {
         self.members.is_empty()

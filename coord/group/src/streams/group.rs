@@ -81,6 +81,11 @@ impl Default for StreamsGroup {
 }
 
 impl StreamsGroup {
+    pub(crate) fn member_client(&self, member_id: &str) -> Option<(&str, &str)> {
+        let metadata = &self.members.get(member_id)?.metadata;
+        Some((&metadata.client_host, &metadata.client_id))
+    }
+
     /// Kafka's name of the group's state.
     pub fn state_name(&self) -> &'static str {
         if self.is_empty() {

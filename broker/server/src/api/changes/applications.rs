@@ -6,10 +6,10 @@ use std::hash::{BuildHasher, RandomState};
 use std::sync::{LazyLock, Mutex, MutexGuard, PoisonError};
 
 use broker_runtime::RecentMap;
-use coord::group::{Group, GroupCoordinator};
+use coord::group::GroupCoordinator;
 use coord::metadata::MetadataImage;
 use coord::transaction::{TransactionCoordinator, TransactionState};
-use protocol::{ApiKey, ErrorCode, messages};
+use protocol::{ApiKey, DecodeError, ErrorCode, messages};
 use serde_json::{Value, json};
 
 use super::groups::GROUP;
@@ -44,10 +44,12 @@ pub(super) fn scope(call: &Call) -> Scope {
             None => Scope::Never,
         },
         ApiKey::TxnOffsetCommit if txn_commit_generation(call).is_none_or(|id| id < 0) => Scope::IfRewinding,
-        ApiKey::ConsumerGroupHeartbeat if heartbeat_epoch(call).is_some_and(|epoch| epoch < 0) => {
-            Scope::IfDisruptive
+        ApiKey::ConsumerGroupHeartbeat | ApiKey::ShareGroupHeartbeat | ApiKey::StreamsGroupHeartbeat => {
+            match heartbeat_member(call) {
+                Ok((_, _, ..0)) => Scope::IfDisruptive,
+                _ => Scope::Never,
+            }
         }
-        ApiKey::ConsumerGroupHeartbeat => Scope::Never,
         ApiKey::LeaveGroup | ApiKey::InitProducerId if !is_from_admin_tool(call) => Scope::IfDisruptive,
         key if describer(key).is_some() => Scope::Always,
         _ => Scope::Never,
@@ -74,10 +76,11 @@ fn txn_commit_generation(call: &Call) -> Option<i32> {
     body.string(true).and(body.string(true)).and(body.int64()).and(body.int16()).and(body.int32()).ok()
 }
 
-/// The member epoch follows the group and the member id. It is negative if the member leaves.
-fn heartbeat_epoch(call: &Call) -> Option<i32> {
+/// The first fields of the heartbeats of KIP-848 and its successors: the group, the member id, and the member
+/// epoch, which is negative if the member leaves.
+fn heartbeat_member(call: &Call) -> Result<(Cow<'_, str>, Cow<'_, str>, i32), DecodeError> {
     let mut body = call.decoder();
-    body.string(true).and(body.string(true)).and(body.int32()).ok()
+    Ok((body.string(true)?, body.string(true)?, body.int32()?))
 }
 
 /// Whether this is the connection's first commit for the group without membership.
@@ -102,16 +105,13 @@ pub(super) fn remove_members(call: &Call, _: &MetadataImage) -> Described {
 }
 
 pub(super) fn leave_by_heartbeat(call: &Call, _: &MetadataImage) -> Described {
-    let request: messages::ConsumerGroupHeartbeatRequest<'_> = call.decode()?;
-    let read = reader!(ConsumerGroupHeartbeatResponse, |response, results| {
-        results.whole = Some(response.error_code);
-    });
-    describe_removal(
-        call,
-        &request.group_id,
-        vec![(&request.member_id, request.instance_id.as_deref())],
-        read,
-    )
+    let Ok((group, member_id, _)) = heartbeat_member(call) else { return Ok(None) };
+    let read: ResponseReader = match call.key {
+        ApiKey::ShareGroupHeartbeat => whole!(ShareGroupHeartbeatResponse),
+        ApiKey::StreamsGroupHeartbeat => whole!(StreamsGroupHeartbeatResponse),
+        _ => whole!(ConsumerGroupHeartbeatResponse),
+    };
+    describe_removal(call, &group, vec![(&member_id, None)], read)
 }
 
 /// A removal is disruptive if it names a member with another host or client id, or only an instance id.
@@ -130,15 +130,7 @@ fn describe_removal(
     let (host, client_id) = (java_address(call.client_address()), call.client_id().into_owned());
     let probe = inspect(call, group, move |coordinator: &GroupCoordinator, group| {
         let group = coordinator.group(group);
-        let mut clients = ids.iter().filter_map(|id| match group? {
-            Group::Classic(group) => {
-                group.member(id).map(|member| (&*member.client_host, &*member.client_id))
-            }
-            Group::Consumer(group) => {
-                group.members().get(&**id).map(|member| (&*member.client_host, &*member.client_id))
-            }
-            Group::Share(_) | Group::Streams(_) => None,
-        });
+        let mut clients = ids.iter().filter_map(|id| group?.member_client(id));
         Finding { old, is_disruptive: is_by_instance || clients.any(|client| client != (&host, &client_id)) }
     });
     Ok(Some(Description { changes, read, probes: vec![probe], on_success: None }))

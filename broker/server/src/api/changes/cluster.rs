@@ -9,13 +9,6 @@ use super::{Described, describe};
 use crate::api::call::Call;
 use crate::audit::Change;
 
-/// For a response with one error code.
-macro_rules! whole {
-    ($response:ident) => {
-        reader!($response, |response, results| results.whole = Some(response.error_code))
-    };
-}
-
 pub(super) fn update_features(call: &Call, image: &MetadataImage) -> Described {
     let request: messages::UpdateFeaturesRequest<'_> = call.decode()?;
     if request.validate_only {

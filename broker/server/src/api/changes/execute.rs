@@ -124,10 +124,9 @@ async fn finish(mut pending: Pending, mut results: Results) {
 /// Whether the request needs only READ on a group, WRITE on a transactional id, or a login.
 fn is_allowed_to_applications(key: ApiKey) -> bool {
     use ApiKey::*;
-    matches!(
-        key,
-        OffsetCommit | AlterShareGroupOffsets | LeaveGroup | ConsumerGroupHeartbeat | InitProducerId
-    ) || matches!(key, CreateDelegationToken | RenewDelegationToken | ExpireDelegationToken)
+    matches!(key, OffsetCommit | AlterShareGroupOffsets | LeaveGroup | InitProducerId)
+        || matches!(key, ConsumerGroupHeartbeat | ShareGroupHeartbeat | StreamsGroupHeartbeat)
+        || matches!(key, CreateDelegationToken | RenewDelegationToken | ExpireDelegationToken)
 }
 
 /// Whether the client is an operator, or an authorizer grants it ALTER on the cluster.

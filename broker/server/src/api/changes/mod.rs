@@ -16,6 +16,13 @@ macro_rules! reader {
     };
 }
 
+/// For a response with one error code.
+macro_rules! whole {
+    ($response:ident) => {
+        reader!($response, |response, results| results.whole = Some(response.error_code))
+    };
+}
+
 mod applications;
 mod cluster;
 mod configs;
@@ -166,7 +173,9 @@ fn describer(key: ApiKey) -> Option<Describer> {
         ApiKey::AlterShareGroupOffsets => groups::reset_share_offsets,
         ApiKey::DeleteShareGroupOffsets => groups::delete_share_offsets,
         ApiKey::LeaveGroup => applications::remove_members,
-        ApiKey::ConsumerGroupHeartbeat => applications::leave_by_heartbeat,
+        ApiKey::ConsumerGroupHeartbeat | ApiKey::ShareGroupHeartbeat | ApiKey::StreamsGroupHeartbeat => {
+            applications::leave_by_heartbeat
+        }
         ApiKey::InitProducerId => applications::fence_producer,
         ApiKey::UpdateFeatures => cluster::update_features,
         ApiKey::UnregisterBroker => cluster::unregister_broker,
@@ -210,10 +219,10 @@ mod tests {
         let reads = "Fetch OffsetFetch FindCoordinator ApiVersions OffsetForLeaderEpoch ConsumerGroupDescribe \
             ShareGroupDescribe StreamsGroupDescribe VerifyLog VerifyRestorePoint SchemaLog";
         let of_applications = "Produce CopyRecords JoinGroup Heartbeat SyncGroup SaslHandshake SaslAuthenticate \
-            AddPartitionsToTxn AddOffsetsToTxn EndTxn ShareGroupHeartbeat \
+            AddPartitionsToTxn AddOffsetsToTxn EndTxn \
             ShareFetch ShareAcknowledge GetTelemetrySubscriptions PushTelemetry \
             StreamsGroupTopologyDescriptionUpdate";
-        let audited_by_their_handlers = "Metadata StreamsGroupHeartbeat SchemaRegistry TxnOffsetCommit";
+        let audited_by_their_handlers = "Metadata SchemaRegistry TxnOffsetCommit";
         let declared = [reads, of_applications, audited_by_their_handlers].join(" ");
         for api in SUPPORTED_APIS {
             let name = api.key.name();
