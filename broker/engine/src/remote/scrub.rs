@@ -181,15 +181,15 @@ pub(super) async fn check<'a, H: RemoteHost>(
     let check_guard = writer.damage_state.check_lock.lock().await;
     writer.damage_state.checked_ms.set(Some(host.now_ms()));
     load_markers(&**host, writer).await?;
-    let (mut edit_guard, mut inspection) = (None, inspect(&**host, writer).await?);
+    let (mut edit_guard, mut inspection) = (None, inspect(host, writer).await?);
     if !inspection.1.damage.is_empty() {
         // Inspect again under the lock, in case retention or compaction dropped the objects concurrently.
         edit_guard = Some(writer.edit_lock.lock().await);
-        inspection = inspect(&**host, writer).await?;
+        inspection = inspect(host, writer).await?;
         probe::check_bucket_identity(&**host).await?;
         let repaired = repair::replace_damaged(host, writer, &inspection.0, &inspection.1).await;
         if matches!(repaired, Ok(true)) {
-            inspection = inspect(&**host, writer).await?;
+            inspection = inspect(host, writer).await?;
         } else if let Err(error) = repaired {
             writer.invalidate().await;
             broker_log::warn!(partition = partition_name(&writer.log), %error, "cannot replace a damaged chunk");
@@ -201,10 +201,10 @@ pub(super) async fn check<'a, H: RemoteHost>(
 }
 
 async fn inspect<H: RemoteHost>(
-    host: &H,
+    host: &Rc<H>,
     writer: &ManifestWriter<H::Disk>,
 ) -> Result<(Rc<Manifest>, Inventory), TieringError> {
-    let (manifest, objects) = (writer.current().await?, host.remote().objects(writer.log.id())?);
+    let (manifest, objects) = (writer.opened(host).await?, host.remote().objects(writer.log.id())?);
     let (mut inventory, suspects) =
         (objects.inventory(&manifest).await?, writer.damage_state.suspects.borrow().clone());
     let mut confirmed = BTreeMap::new();
@@ -343,7 +343,7 @@ pub async fn verify_from<H: RemoteHost>(
     let Some(writer) = log.config().tiering.and_then(|_| ManifestWriter::for_log(&**host, log)) else {
         return Ok((None, false));
     };
-    let manifest = writer.commit(host, |_| Some(Vec::new())).await?;
+    let manifest = writer.opened(host).await?;
     let from = from.max(manifest.log_start);
     let Some(extent) = manifest.extents.iter().find(|extent| extent.end > from) else {
         return Ok((None, false));

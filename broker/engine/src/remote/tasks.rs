@@ -144,7 +144,7 @@ async fn maintain_log<H: RemoteHost>(
             // Reopening the manifest searches the bucket for the records in the gap.
             writer.invalidate().await;
         }
-        writer.commit(host, |_| Some(Vec::new())).await?;
+        writer.opened(host).await?;
         eviction::evict_damaged(host, writer).await?;
         eviction::evict(host, &writer.log).await;
         eviction::verify_for_reassignment(host, writer).await;

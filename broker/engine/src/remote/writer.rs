@@ -211,6 +211,14 @@ impl<D: Disk> ManifestWriter<D> {
         Ok(self.install(self.send(host, Command::Update(new, garbage)).await?.ok_or(TieringError::Outdated)?))
     }
 
+    /// Returns the manifest, and opens it first if necessary.
+    pub(crate) async fn opened(
+        &self,
+        host: &Rc<impl RemoteHost<Disk = D>>,
+    ) -> Result<Rc<Manifest>, TieringError> {
+        self.commit(host, |_| Some(Vec::new())).await
+    }
+
     /// Returns the cached manifest if it is open. It matches the catalog unless a later leader has fenced
     /// this writer.
     pub(crate) async fn current(&self) -> Result<Rc<Manifest>, TieringError> {

@@ -77,6 +77,17 @@ fn a_rebuilt_catalog_keeps_deleted_records_deleted_and_clones_apart() {
 }
 
 #[test]
+fn log_rebuild_opens_the_manifest_of_a_new_leader() {
+    let bucket = Bucket::new();
+    let broker = RunningBroker::start(&bucket.flags(&[]));
+    run(&broker, "cluster --wait 60");
+    for topic in ["a", "b", "c"] {
+        run(&broker, &format!("topic create {topic} {TIERED}"));
+        assert_eq!(json(&broker, &format!("log rebuild {topic}"))["ranges"], serde_json::json!([]));
+    }
+}
+
+#[test]
 fn chunks_that_may_belong_to_a_clone_need_the_operators_choice() {
     let bucket = Bucket::new();
     let flags = bucket.flags(&[RESTORE_POINT_SETTINGS[1]]);
