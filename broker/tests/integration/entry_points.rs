@@ -106,13 +106,10 @@ fn only_the_super_user_performs_privileged_actions_at_any_entry_point() {
                 // A client that fails to log in makes no request.
                 let is_admitted =
                     matches!(identity, User | SuperUser) || ["PLAINTEXT", "ZooKeeper"].contains(&entry.name);
-                let outcome_name = if is_allowed { "success" } else { "denied" };
-                let record = json!([principal(entry.name, identity), "127.0.0.1", outcome_name]);
-                // The console sets a credential for each of the two SCRAM mechanisms.
-                let resources =
-                    if (entry.name, action.name) == ("admin HTTP", "set a password") { 2 } else { 1 };
-                let record =
-                    vec![record; if is_admitted && action.is_administrative() { resources } else { 0 }];
+                let record = (is_admitted && action.is_administrative()).then(|| {
+                    let outcome = if is_allowed { "success" } else { "denied" };
+                    json!([principal(entry.name, identity), "127.0.0.1", outcome])
+                });
                 let context = format!("{:?}, {}, {identity:?}, {}", entry.node, entry.name, action.name);
                 expected_records.push((resource, action.needs_topic, record, context));
                 if outcome != expected || took_effect == Some(!is_allowed) {
@@ -132,7 +129,7 @@ fn only_the_super_user_performs_privileged_actions_at_any_entry_point() {
             .filter(|record| !(has_topic && record["operation"] == "CreateTopics"))
             .map(|record| json!([record["principal"], record["client_address"], record["outcome"]]))
             .collect();
-        if found != expected {
+        if found != expected.as_slice() {
             violations.push(format!("{context}: expected the audit record {expected:?}, found {found:?}"));
         }
     }

@@ -90,7 +90,8 @@ fn a_record_has_the_old_and_the_new_value_and_no_secret() {
         "resource_type": "GROUP", "resource_name": "g", "pattern_type": "LITERAL", "principal": "User:bob",
         "host": "*", "operation": "DELETE", "permission": "ALLOW",
     });
-    let credential = |kind: &str| json!(["AlterUserScramCredentials", "bob", { kind: null }, { kind: { "iterations": 4096 } }, "success"]);
+    let mechanisms = |value: Value| json!({ "SCRAM-SHA-256": value, "SCRAM-SHA-512": value });
+    let (absent, credentials) = (mechanisms(Value::Null), mechanisms(json!({ "iterations": 4096 })));
     assert_eq!(
         changes(&broker),
         [
@@ -100,8 +101,7 @@ fn a_record_has_the_old_and_the_new_value_and_no_secret() {
             json!(["CreateAcls", "g", null, acl, "success"]),
             json!(["DeleteAcls", "g", acl, null, "success"]),
             json!(["IncrementalAlterConfigs", "", { "ssl.key.password": null }, { "ssl.key.password": "[hidden]" }, "failed"]),
-            credential("SCRAM-SHA-256"),
-            credential("SCRAM-SHA-512"),
+            json!(["AlterUserScramCredentials", "bob", absent, credentials, "success"]),
         ]
     );
 }

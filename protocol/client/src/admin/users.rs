@@ -1,5 +1,6 @@
 //! SCRAM credentials.
 
+use protocol::ErrorCode;
 use protocol::messages::alter_user_scram_credentials::{
     AlterUserScramCredentialsRequest, ScramCredentialDeletion, ScramCredentialUpsertion,
 };
@@ -62,14 +63,11 @@ impl<T: Transport> Client<T> {
                 salted_password: salted.as_slice().into(),
                 ..Default::default()
             });
-        for upsertion in upsertions {
-            self.alter_users(AlterUserScramCredentialsRequest {
-                upsertions: vec![upsertion],
-                ..Default::default()
-            })
-            .await?;
-        }
-        Ok(())
+        self.alter_user(AlterUserScramCredentialsRequest {
+            upsertions: upsertions.collect(),
+            ..Default::default()
+        })
+        .await
     }
 
     /// Deletes a user's credentials for these mechanisms.
@@ -79,14 +77,11 @@ impl<T: Transport> Client<T> {
             mechanism: mechanism.wire(),
             ..Default::default()
         });
-        for deletion in deletions {
-            self.alter_users(AlterUserScramCredentialsRequest {
-                deletions: vec![deletion],
-                ..Default::default()
-            })
-            .await?;
-        }
-        Ok(())
+        self.alter_user(AlterUserScramCredentialsRequest {
+            deletions: deletions.collect(),
+            ..Default::default()
+        })
+        .await
     }
 
     /// Deletes all credentials of a user. Returns whether the user existed.
@@ -99,11 +94,36 @@ impl<T: Transport> Client<T> {
         self.delete_credentials(user, &mechanisms).await.map(|()| true)
     }
 
-    /// Callers send one change per request: Kafka rejects two changes for one user, even for different
-    /// mechanisms.
-    async fn alter_users(&self, request: AlterUserScramCredentialsRequest<'_>) -> Result<(), ClientError> {
+    /// Changes all mechanisms atomically if the broker can. Kafka rejects two changes for one user, even for
+    /// different mechanisms, and gets them one at a time.
+    async fn alter_user(&self, request: AlterUserScramCredentialsRequest<'_>) -> Result<(), ClientError> {
+        match self.send_credentials(&request).await {
+            Err(error) if error.code() == Some(ErrorCode::DUPLICATE_RESOURCE) => {}
+            result => return result,
+        }
+        for deletion in request.deletions {
+            self.send_credentials(&AlterUserScramCredentialsRequest {
+                deletions: vec![deletion],
+                ..Default::default()
+            })
+            .await?;
+        }
+        for upsertion in request.upsertions {
+            self.send_credentials(&AlterUserScramCredentialsRequest {
+                upsertions: vec![upsertion],
+                ..Default::default()
+            })
+            .await?;
+        }
+        Ok(())
+    }
+
+    async fn send_credentials(
+        &self,
+        request: &AlterUserScramCredentialsRequest<'_>,
+    ) -> Result<(), ClientError> {
         let mut connection = self.controller().await?;
-        let response = connection.call(&request).await?;
+        let response = connection.call(request).await?;
         let mut results = response.results.iter();
         results.try_for_each(|row| {
             check(|| format!("changing user '{}'", row.user), row.error_code, row.error_message.as_deref())
