@@ -97,6 +97,12 @@ pub(crate) fn run(command: &AclCommand, global: &GlobalArgs, out: &mut dyn Write
         AclCommand::Add(args) => {
             let entries = args.entries()?;
             client.add_acls(&entries)?;
+            if !is_well_formed(&args.principal) {
+                notice!(
+                    "brokerctl: warning: {:?} may match no client; write User:NAME or Group:NAME, with this case and no spaces around the name",
+                    args.principal
+                );
+            }
             (entries, "added")
         }
         AclCommand::Remove(args) => {
@@ -122,6 +128,13 @@ pub(crate) fn run(command: &AclCommand, global: &GlobalArgs, out: &mut dyn Write
         true => show(&entries, global, out),
         false => writeln!(out, "{} {verb}", count_text(entries.len(), "ACL")).map_err(CtlError::stdout),
     }
+}
+
+/// Kafka accepts any `TYPE:NAME`, and compares it exactly.
+fn is_well_formed(principal: &str) -> bool {
+    principal
+        .split_once(':')
+        .is_some_and(|(kind, name)| ["User", "Group"].contains(&kind) && name == name.trim())
 }
 
 fn show(entries: &[AclBinding], global: &GlobalArgs, out: &mut dyn Write) -> Result<(), CtlError> {
@@ -205,5 +218,16 @@ impl EntryArgs {
             }
         }
         Ok(entries)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_principal_in_the_wrong_case_or_with_outer_spaces_is_not_well_formed() {
+        assert!(["User:CN=a b", "Group:x", "User:*"].into_iter().all(is_well_formed));
+        assert!(!["group:x", "Group: x", "User:x ", "x"].into_iter().any(is_well_formed));
     }
 }
