@@ -23,6 +23,7 @@ use coord::metadata::SecurityImage;
 use coord::security::credentials::InvalidUserLine;
 use coord::security::decoy::Decoy;
 use coord::security::mapping::SubjectMapping;
+use coord::security::principal::UNKNOWN_GROUPS;
 use coord::security::sasl::{LoginError, ScramContext, ScramExchange, Step};
 use coord::security::{Principal, ScramCredential, UserLine};
 use kafka_tls::subject::Subject;
@@ -31,7 +32,7 @@ use protocol::sasl::scram::{ClientFirst, ITERATIONS_MIN, Mechanism as ScramMecha
 use protocol::sasl::{bearer, is_same_secret, plain};
 use storage::clock::MonotonicMs;
 
-use super::{kerberos, passwords, tokens};
+use super::{group_acls, kerberos, passwords, tokens};
 use crate::net::Connection;
 use crate::security::Session;
 use crate::security::login::{MechanismState, PresentedToken, SaslExchange};
@@ -285,8 +286,7 @@ pub async fn step(
             let token = exchange.token.as_ref();
             // A delegation token has no groups, so its holder would escape their DENY entries. That includes
             // the groups that the user joins later.
-            let may_have_groups =
-                mechanism == bearer::NAME && shard.config().sasl_oauthbearer_groups_claim_name.is_some();
+            let may_have_groups = mechanism == bearer::NAME && group_acls::are_in_use(shard);
             let identity = Identity {
                 principal: token
                     .map_or_else(|| Principal::user(&user).with_groups(groups), |token| token.owner.clone()),
@@ -402,7 +402,15 @@ pub(super) fn bearer_login(
                 }
             }))
         });
-    async move { task?.await }
+    let has_groups_claim = shard.config().sasl_oauthbearer_groups_claim_name.is_some();
+    async move {
+        let bearer = task?.await?;
+        Ok(if has_groups_claim {
+            bearer
+        } else {
+            Bearer { groups: vec![UNKNOWN_GROUPS.to_owned()], ..bearer }
+        })
+    }
 }
 
 /// Looks up the delegation token named in a SCRAM client-first message. Returns `None` for an ordinary login,

@@ -3,7 +3,7 @@
 //! - `login`: the SASL exchange, with `passwords`, `kerberos` and delegation `tokens`;
 //! - `http`: authentication of HTTP clients;
 //! - `discovery`: the active controller collects the authorizer settings of other nodes;
-//! - `group_acls`: warns of ACLs that a missing groups claim disables;
+//! - `group_acls`: `Group:` ACLs on a node that has no groups claim;
 //! - `reload`: picks up changed certificates and keys.
 
 pub mod discovery;

@@ -7,7 +7,7 @@ pub use protocol::acl::{
 };
 
 use crate::error::CoordError;
-use crate::security::principal::{GROUP_PREFIX, Principal, USER};
+use crate::security::principal::{GROUP_PREFIX, Principal, UNKNOWN_GROUPS, USER};
 use crate::security::subnet::Subnet;
 
 /// Rejects an entry that could never match.
@@ -38,9 +38,11 @@ pub fn check(entry: &AclBinding) -> Result<(), CoordError> {
     Ok(())
 }
 
-/// Whether the entry applies to this principal. `Group:*` applies to the members of any group.
+/// Whether the entry applies to this principal. `Group:*` applies to the members of any group. A user whose
+/// groups are unknown matches every group's DENY, and no group's ALLOW.
 pub fn matches_principal(entry: &AclBinding, principal: &Principal) -> bool {
     match entry.principal.strip_prefix(GROUP_PREFIX) {
+        Some(_) if principal.is_member_of(UNKNOWN_GROUPS) => entry.permission == Permission::Deny,
         Some(WILDCARD) => principal.has_groups(),
         Some(group) => principal.is_member_of(group),
         None => principal.is(&entry.principal) || entry.principal.strip_prefix(USER) == Some(":*"),

@@ -312,6 +312,7 @@ mod tests {
             ("q", &["team", "guests"], false),
             ("p", &["other"], true),
             ("p", &["guests"], false),
+            ("p", &[crate::security::principal::UNKNOWN_GROUPS], false),
             ("team", &[], false),
             ("Group:team", &[], false),
         ] {

@@ -11,6 +11,9 @@ pub const USER: &str = "User";
 /// Precedes the name of a group in ACLs and `super.users`.
 pub const GROUP_PREFIX: &str = "Group:";
 
+/// The only group of an OAuth user on a node that has no groups claim. No token or ACL can name it.
+pub const UNKNOWN_GROUPS: &str = "";
+
 /// A principal as Kafka writes it: `User:alice`.
 ///
 /// JDK versions and earlier releases of this broker spell some certificate subjects differently. Those

@@ -136,7 +136,13 @@ fn group_acls_apply_to_forwarded_requests_reauthentication_and_http() {
     let mut client = Client::new(&without_claim);
     assert!(log_in(&mut client, &member("ann", &["team", "admins"])));
     assert!(!may_describe_configs(&mut client, "team-a"));
-    assert_eq!(create_delegation_token(&mut client), ErrorCode::NONE);
+    assert_eq!(create_delegation_token(&mut client), ErrorCode::DELEGATION_TOKEN_REQUEST_NOT_ALLOWED);
+
+    // Only the DENY for guests stands between ann and the topic.
+    run(&broker, &admin, "acl add User:ann --topic own -o all").expect("a super user");
+    let (_, error) = run(&without_claim, &guest, "topic create own").expect_err("denied");
+    assert!(error.contains("TOPIC_AUTHORIZATION_FAILED"), "{error}");
+    run(&broker, &team, "topic create own").expect("allowed for the user");
 }
 
 #[test]
@@ -150,7 +156,7 @@ fn a_node_without_the_claim_warns_of_group_super_users_and_acls() {
     ];
     let cluster = RunningCluster::start(1, &settings);
     assert!(cluster.log(1).contains("Group:admins in super.users matches no client"));
-    let has_warned = || cluster.log(1).contains("Group: ACLs, including DENY, have no effect");
+    let has_warned = || cluster.log(1).contains("applies every Group: DENY to all OAuth clients");
     assert!(!has_warned());
     brokerctl(cluster.node(1), "acl add Group:guests --topic * -o all --deny", "");
     wait_until(has_warned);
