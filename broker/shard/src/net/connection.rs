@@ -103,8 +103,8 @@ pub struct Connection {
     pub software: OnceCell<ClientSoftware>,
     /// The id of the fetch session last returned to the client, or 0.
     pub fetch_session: Cell<i32>,
-    /// Hashes of the groups for which the client has committed offsets without being a member.
-    pub non_member_groups: RefCell<Vec<u64>>,
+    /// Hashes of the groups and topics for which only the first request of a type is audited.
+    pub audited_resources: RefCell<Vec<u64>>,
     /// The sender behind `closed`. It moves between shards with the connection, and is dropped when the
     /// connection closes.
     alive: OnceCell<tokio::sync::watch::Sender<()>>,
@@ -148,7 +148,7 @@ impl Connection {
             authorization_cache: RefCell::default(),
             software: OnceCell::new(),
             fetch_session: Cell::new(0),
-            non_member_groups: RefCell::default(),
+            audited_resources: RefCell::default(),
             alive: OnceCell::new(),
             conversion_lock: OnceCell::new(),
             activity: RefCell::new(Activity::new(Instant::now())),

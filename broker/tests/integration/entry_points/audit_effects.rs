@@ -178,6 +178,34 @@ fn fencing_another_producer_or_an_open_transaction_is_recorded_and_reusing_an_id
 }
 
 #[test]
+fn only_the_first_purge_of_a_repartition_topic_is_recorded() {
+    let broker = start_with_group();
+    brokerctl(&broker, "topic create app-repartition --partitions 1", "");
+    brokerctl(&broker, "produce app-repartition", "a\nb\nc\nd\n");
+    let mut connection = Client::new(&broker);
+    let requests = [
+        ("app-admin", "app-repartition", 1, true),
+        ("app-admin", "app-repartition", 2, false),
+        ("adminclient-1", "app-repartition", 3, true),
+        ("app-admin", "app-repartition", -1, true),
+        ("app-admin", "t", 1, true),
+        ("app-admin", "t", 2, true),
+    ];
+    let mut expected = Vec::new();
+    for (client_id, topic, offset, is_recorded) in requests {
+        let mut request = DeleteRecordsRequest { topics: vec![Default::default()], ..Default::default() };
+        request.topics[0].name = topic.into();
+        request.topics[0].partitions.push(Default::default());
+        request.topics[0].partitions[0].offset = offset;
+        call((&mut connection, client_id), &request, 2, |_| ());
+        expected.extend(is_recorded.then(|| json!([topic, offset])));
+    }
+    let found = records_of(&broker, "DeleteRecords");
+    let found = found.iter().map(|record| json!([record["resource"], record["new"]["start_offsets"]["0"]]));
+    assert_eq!(Vec::from_iter(found), expected);
+}
+
+#[test]
 fn deletions_share_offsets_and_moves_have_their_old_values() {
     let broker = start_with_group();
     brokerctl(&broker, "records delete t --before 1 --execute", "");

@@ -1,5 +1,5 @@
-//! Admin tools reset offsets, remove members and fence producers with the requests that applications send all
-//! the time. These are audited by their effect. A client id can add records, but cannot prevent them.
+//! Admin tools reset offsets, remove members, fence producers and delete records with the requests that
+//! applications send all the time. These are audited by their effect. A client id alone cannot prevent a record.
 
 use std::borrow::Cow;
 use std::hash::{BuildHasher, RandomState};
@@ -8,6 +8,7 @@ use std::sync::{LazyLock, Mutex, MutexGuard, PoisonError};
 use broker_runtime::RecentMap;
 use coord::group::GroupCoordinator;
 use coord::metadata::MetadataImage;
+use coord::security::{Operation, ResourceType};
 use coord::transaction::{TransactionCoordinator, TransactionState};
 use protocol::{ApiKey, DecodeError, ErrorCode, messages};
 use serde_json::{Value, json};
@@ -18,8 +19,8 @@ use crate::api::call::Call;
 use crate::api::coordinate::{inspect, java_address};
 use crate::audit::{Change, clip};
 
-/// For further groups, every commit counts as the first.
-const GROUPS_PER_CONNECTION_MAX: usize = 256;
+/// For further resources, every request counts as the first.
+const RESOURCES_PER_CONNECTION_MAX: usize = 256;
 
 static HASHER: LazyLock<RandomState> = LazyLock::new(RandomState::new);
 
@@ -39,7 +40,7 @@ pub(super) enum Scope {
 pub(super) fn scope(call: &Call) -> Scope {
     match call.key {
         ApiKey::OffsetCommit => match group_of_non_member(call) {
-            Some(group) if is_first_commit(call, &group) || is_from_admin_tool(call) => Scope::Always,
+            Some(group) if is_first_request(call, &group) || is_from_admin_tool(call) => Scope::Always,
             Some(_) => Scope::IfRewinding,
             None => Scope::Never,
         },
@@ -51,6 +52,7 @@ pub(super) fn scope(call: &Call) -> Scope {
             }
         }
         ApiKey::LeaveGroup | ApiKey::InitProducerId if !is_from_admin_tool(call) => Scope::IfDisruptive,
+        ApiKey::DeleteRecords if is_repeated_purge(call) => Scope::Never,
         key if describer(key).is_some() => Scope::Always,
         _ => Scope::Never,
     }
@@ -83,15 +85,31 @@ fn heartbeat_member(call: &Call) -> Result<(Cow<'_, str>, Cow<'_, str>, i32), De
     Ok((body.string(true)?, body.string(true)?, body.int32()?))
 }
 
-/// Whether this is the connection's first commit for the group without membership.
-fn is_first_commit(call: &Call, group: &str) -> bool {
+/// Whether this is the connection's first request of its type for the group or topic.
+fn is_first_request(call: &Call, resource: &str) -> bool {
     let Some(connection) = &call.connection else { return false };
-    let (mut known, hash) = (connection.non_member_groups.borrow_mut(), HASHER.hash_one(group));
+    let (mut known, hash) =
+        (connection.audited_resources.borrow_mut(), HASHER.hash_one((call.key.name(), resource)));
     let is_first = !known.contains(&hash);
-    if is_first && known.len() < GROUPS_PER_CONNECTION_MAX {
+    if is_first && known.len() < RESOURCES_PER_CONNECTION_MAX {
         known.push(hash);
     }
     is_first
+}
+
+/// Kafka Streams deletes the consumed records of its repartition topics every 30 s.
+fn is_repeated_purge(call: &Call) -> bool {
+    let Ok(request) = call.decode::<messages::DeleteRecordsRequest<'_>>() else { return false };
+    let is_purge = call.connection.is_some()
+        && call.client_id().ends_with("-admin")
+        && request.topics.iter().all(|topic| {
+            topic.name.ends_with("-repartition")
+                && topic.partitions.iter().all(|row| row.offset >= 0)
+                && !topic.partitions.is_empty()
+                && call.is_authorized(Operation::Delete, ResourceType::Topic, &topic.name)
+        });
+    // Unlike `any`, `count` marks every topic.
+    is_purge && request.topics.iter().filter(|topic| is_first_request(call, &topic.name)).count() == 0
 }
 
 pub(super) fn remove_members(call: &Call, _: &MetadataImage) -> Described {
