@@ -161,6 +161,18 @@ fn removing_another_clients_member_is_recorded_and_leaving_is_not() {
 }
 
 #[test]
+fn removing_too_many_members_closes_the_connection() {
+    let broker = start_with_group();
+    let is_served = |count| {
+        let members = vec![Default::default(); count];
+        let leave = LeaveGroupRequest { group_id: "g".into(), members, ..Default::default() };
+        let frame = encode_request(1, None, &leave, 3).expect("encodable").concat();
+        Client::new(&broker).call_raw(&frame).is_some()
+    };
+    assert_eq!([100_000, 100_001].map(is_served), [true, false]);
+}
+
+#[test]
 fn fencing_another_producer_or_an_open_transaction_is_recorded_and_reusing_an_id_is_not() {
     let broker = start_with_group();
     let mut connection = Client::new(&broker);

@@ -13,7 +13,7 @@ use coord::transaction::{TransactionCoordinator, TransactionState};
 use protocol::{ApiKey, DecodeError, ErrorCode, messages};
 use serde_json::{Value, json};
 
-use super::groups::GROUP;
+use super::groups::{GROUP, limited};
 use super::{Described, Description, Finding, ResponseReader, describer};
 use crate::api::call::Call;
 use crate::api::coordinate::{inspect, java_address};
@@ -119,7 +119,9 @@ pub(super) fn remove_members(call: &Call, _: &MetadataImage) -> Described {
         results.whole = Some(response.error_code);
         results.only = response.members.iter().map(|row| row.error_code).collect();
     });
-    describe_removal(call, &request.group_id, members.chain([(&*request.member_id, None)]).collect(), read)
+    let mut members = limited(members)?;
+    members.push((&request.member_id, None));
+    describe_removal(call, &request.group_id, members, read)
 }
 
 pub(super) fn leave_by_heartbeat(call: &Call, _: &MetadataImage) -> Described {

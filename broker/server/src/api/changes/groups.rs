@@ -20,13 +20,15 @@ pub(super) const GROUP: &str = "group";
 
 type Offset<'a> = (&'a str, i32, Option<i64>);
 
-/// Limits the offsets of a request: a record repeats the topic's name for each of them.
-fn limited<'a>(offsets: impl Iterator<Item = Offset<'a>>) -> Result<Vec<Offset<'a>>, FatalRequestError> {
-    let offsets: Vec<_> = offsets.take(CHANGES_MAX + 1).collect();
-    if offsets.len() > CHANGES_MAX {
-        return Err(FatalRequestError::new(format!("the request changes more than {CHANGES_MAX} offsets")));
+/// Limits the offsets or members of a request, which take much more memory as JSON than on the wire.
+pub(super) fn limited<T>(rows: impl Iterator<Item = T>) -> Result<Vec<T>, FatalRequestError> {
+    let rows: Vec<_> = rows.take(CHANGES_MAX + 1).collect();
+    if rows.len() > CHANGES_MAX {
+        return Err(FatalRequestError::new(format!(
+            "the request changes more than {CHANGES_MAX} offsets or members"
+        )));
     }
-    Ok(offsets)
+    Ok(rows)
 }
 
 /// An object with the keys `TOPIC-PARTITION`.
