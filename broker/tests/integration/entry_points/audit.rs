@@ -187,7 +187,7 @@ fn no_client_can_create_forge_or_shorten_the_audit_topic() {
 }
 
 #[test]
-fn requests_without_partitions_and_repeated_commits_of_applications_have_no_record() {
+fn denied_requests_are_recorded_unless_they_name_no_partition_or_come_from_a_member() {
     fn send<'a>(broker: &RunningBroker, client_id: &str, request: &impl protocol::Request<'a>, version: i16) {
         let frame = encode_request(1, Some(client_id), request, version).expect("encodable").concat();
         Client::new(broker).call_raw(&frame).expect("a response");
@@ -228,7 +228,7 @@ fn requests_without_partitions_and_repeated_commits_of_applications_have_no_reco
     let (_, dir) = broker.terminate_keeping_data();
     let records = read(&RunningBroker::start_in(dir, &["--set", ENABLE_TOPIC]));
     let groups = Vec::from_iter(records.iter().map(|record| &record["resource"]));
-    assert_eq!(groups, ["first", "second", "second"], "{records:?}");
+    assert_eq!(groups, ["first", "first", "second", "first", "second", "second"], "{records:?}");
     assert!(records.iter().all(|record| record["outcome"] == "denied"), "{records:?}");
 }
 

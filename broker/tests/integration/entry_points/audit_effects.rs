@@ -110,6 +110,20 @@ fn a_commit_that_rewinds_is_recorded_whatever_its_client_id() {
 }
 
 #[test]
+fn a_connections_first_commit_is_recorded_after_a_failed_attempt() {
+    let broker = start_with_group();
+    let mut connection = Client::new(&broker);
+    let mut topic = offset_commit::OffsetCommitRequestTopic { name: "absent".into(), ..Default::default() };
+    topic.partitions.push(Default::default());
+    let request = OffsetCommitRequest { group_id: "g".into(), topics: vec![topic], ..Default::default() };
+    let error_code = |response: OffsetCommitResponse<'_>| response.topics[0].partitions[0].error_code;
+    assert_ne!(call((&mut connection, "consumer-1"), &request, 8, error_code), 0);
+    [3, 4].into_iter().for_each(|offset| commit(&mut connection, "consumer-1", offset));
+    let outcomes = records_of(&broker, "OffsetCommit").into_iter().map(|record| record["outcome"].clone());
+    assert_eq!(Vec::from_iter(outcomes), ["failed", "success"]);
+}
+
+#[test]
 fn removing_another_clients_member_is_recorded_and_leaving_is_not() {
     let broker = start_with_group();
     let mut connection = Client::new(&broker);

@@ -40,7 +40,7 @@ pub(super) enum Scope {
 pub(super) fn scope(call: &Call) -> Scope {
     match call.key {
         ApiKey::OffsetCommit => match group_of_non_member(call) {
-            Some(group) if is_first_request(call, &group) || is_from_admin_tool(call) => Scope::Always,
+            Some(group) if is_first_success(call, &group) || is_from_admin_tool(call) => Scope::Always,
             Some(_) => Scope::IfRewinding,
             None => Scope::Never,
         },
@@ -85,16 +85,34 @@ fn heartbeat_member(call: &Call) -> Result<(Cow<'_, str>, Cow<'_, str>, i32), De
     Ok((body.string(true)?, body.string(true)?, body.int32()?))
 }
 
-/// Whether this is the connection's first request of its type for the group or topic.
-fn is_first_request(call: &Call, resource: &str) -> bool {
-    let Some(connection) = &call.connection else { return false };
-    let (mut known, hash) =
-        (connection.audited_resources.borrow_mut(), HASHER.hash_one((call.key.name(), resource)));
-    let is_first = !known.contains(&hash);
-    if is_first && known.len() < RESOURCES_PER_CONNECTION_MAX {
-        known.push(hash);
-    }
-    is_first
+fn resource_hash(call: &Call, resource: &str) -> u64 {
+    HASHER.hash_one((call.key.name(), resource))
+}
+
+/// Whether no request of this type has succeeded on the connection for the group or topic.
+fn is_first_success(call: &Call, resource: &str) -> bool {
+    let connection = call.connection.as_ref();
+    connection.is_some_and(|open| !open.audited_resources.borrow().contains(&resource_hash(call, resource)))
+}
+
+/// Remembers the resources for [`is_first_success`] if the request succeeds.
+pub(super) fn remember_on_success<'a>(
+    call: &Call,
+    resources: impl Iterator<Item = &'a str>,
+    description: Option<Description>,
+) -> Option<Description> {
+    let Some(connection) = call.connection.clone() else { return description };
+    let hashes: Vec<_> =
+        resources.take(RESOURCES_PER_CONNECTION_MAX).map(|resource| resource_hash(call, resource)).collect();
+    let remember = move || {
+        let mut known = connection.audited_resources.borrow_mut();
+        for hash in hashes {
+            if known.len() < RESOURCES_PER_CONNECTION_MAX && !known.contains(&hash) {
+                known.push(hash);
+            }
+        }
+    };
+    Some(Description { on_success: Some(Box::new(remember)), ..description? })
 }
 
 /// Kafka Streams deletes the consumed records of its repartition topics every 30 s.
@@ -108,8 +126,7 @@ fn is_repeated_purge(call: &Call) -> bool {
                 && !topic.partitions.is_empty()
                 && call.is_authorized(Operation::Delete, ResourceType::Topic, &topic.name)
         });
-    // Unlike `any`, `count` marks every topic.
-    is_purge && request.topics.iter().filter(|topic| is_first_request(call, &topic.name)).count() == 0
+    is_purge && !request.topics.iter().any(|topic| is_first_success(call, &topic.name))
 }
 
 pub(super) fn remove_members(call: &Call, _: &MetadataImage) -> Described {

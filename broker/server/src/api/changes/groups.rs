@@ -11,6 +11,7 @@ use protocol::{ApiKey, messages};
 use serde_json::{Value, json};
 use storage::TopicIdPartition;
 
+use super::applications::remember_on_success;
 use super::{CHANGES_MAX, Described, Finding, Probe, ResponseReader, describe, with_probes};
 use crate::api::call::{Call, FatalRequestError};
 use crate::api::coordinate::inspect;
@@ -120,7 +121,8 @@ pub(super) fn reset_offsets(call: &Call, image: &MetadataImage) -> Described {
         let name = image.topic_by_id(topic.topic_id).map_or(&*topic.name, |known| &*known.name);
         topic.partitions.iter().map(move |row| (name, row.partition_index, Some(row.committed_offset)))
     });
-    describe_offsets(call, &request.group_id, &limited(offsets)?, commit_reader(call.key))
+    let description = describe_offsets(call, &request.group_id, &limited(offsets)?, commit_reader(call.key))?;
+    Ok(remember_on_success(call, [&*request.group_id].into_iter(), description))
 }
 
 pub(super) fn delete_offsets(call: &Call, _: &MetadataImage) -> Described {

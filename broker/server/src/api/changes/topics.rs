@@ -18,6 +18,7 @@ use protocol::{ErrorCode, messages};
 use serde_json::{Value, json};
 use storage::PartitionId;
 
+use super::applications::remember_on_success;
 use super::{Described, Finding, Probe, configs, describe, with_probes};
 use crate::api::call::Call;
 use crate::audit::Change;
@@ -124,7 +125,9 @@ pub(super) fn delete_records(call: &Call, image: &MetadataImage) -> Described {
             results.add(TOPIC, &topic.name, topic.partitions.iter().map(|row| row.error_code));
         }
     });
-    with_probes(describe(changes, read), topics().map(|topic| probe_start_offsets(call, image, topic)))
+    let probes = topics().map(|topic| probe_start_offsets(call, image, topic));
+    let description = with_probes(describe(changes, read), probes)?;
+    Ok(remember_on_success(call, topics().map(|topic| &*topic.name), description))
 }
 
 /// The log start offsets of the partitions that this broker leads and the client may truncate.
