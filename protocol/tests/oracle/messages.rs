@@ -53,6 +53,7 @@ macro_rules! if_in_oracle {
     (describe_log_damage $body:block) => {};
     (read_replica $body:block) => {};
     (report_replicas $body:block) => {};
+    (resume_dead_letters $body:block) => {};
     (set_replica_directory $body:block) => {};
     (verify_log $body:block) => {};
     ($module:ident $body:block) => {
