@@ -159,7 +159,7 @@ pub(super) fn attach<H: ShareHost>(
     holder: &LockHolder,
     partition: LeaderPartition,
 ) -> Result<Rc<HostedSharePartition<H::Disk>>, ErrorCode> {
-    let hosted = open(host, &holder.group, partition)?;
+    let hosted = open(host, &holder.group, partition, Some(holder))?;
     hosted.add_holder(&**host, holder);
     hosted.load_error.get().map_or(Ok(hosted), Err)
 }
@@ -169,6 +169,7 @@ pub(super) fn open<H: ShareHost>(
     host: &Rc<H>,
     group: &Arc<str>,
     partition: LeaderPartition,
+    first_holder: Option<&LockHolder>,
 ) -> Result<Rc<HostedSharePartition<H::Disk>>, ErrorCode> {
     let share_partitions = host.share_partitions();
     match share_partitions.get(group, &partition.id).filter(|hosted| hosted.refresh(&**host)) {
@@ -192,6 +193,10 @@ pub(super) fn open<H: ShareHost>(
                 .insert(partition.id, Rc::clone(&hosted));
             if !hosted.refresh(&**host) {
                 return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER);
+            }
+            // The load may finish within `spawn`, and closes a share partition that has no holders.
+            if let Some(holder) = first_holder {
+                hosted.add_holder(&**host, holder);
             }
             host.spawn(Box::pin(tasks::run(Rc::clone(host), Rc::clone(&hosted))));
             Ok(hosted)
