@@ -125,7 +125,7 @@ def tools() -> None:
     for command, message in TOOL_ERRORS:
         check(message in error_of(partial(broker.shell, command)), f"fails: {command}")
     broker.shell(f"kafka-topics {SERVER} --delete --topic a.b; kafka-topics {SERVER} --delete --topic a.b --if-exists")
-    check(broker.shell(f"kafka-topics {SERVER} --list") == "", "kafka-topics --delete")
+    check(broker.shell(f"kafka-topics {SERVER} --list") == "c.d", "kafka-topics --delete")
 
 
 def kafkas_volume() -> None:
