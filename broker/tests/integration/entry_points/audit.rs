@@ -107,6 +107,28 @@ fn a_record_has_the_old_and_the_new_value_and_no_secret() {
 }
 
 #[test]
+fn repairs_and_restores_are_recorded_with_the_values_that_the_operator_gave() {
+    let broker = start(&[]);
+    let generations = vec![1, 0xf32b_2080_d578_f582_u64 as i64];
+    let request = rebuild_log::RebuildLogRequest { topic: "t".into(), generations, ..Default::default() };
+    Client::new(&broker).call(&request, 0, |_| ());
+    for line in
+        ["topic restore t", "topic restore t --at 2026-01-01T00:00:00Z", "cluster restore file:///none"]
+    {
+        try_brokerctl(&broker, line, "").expect_err("no bucket");
+    }
+    assert_eq!(
+        Vec::from_iter(read(&broker).iter().map(|record| record["new"].clone())),
+        [
+            json!({ "partition": 0, "generations": ["0000000000000001", "f32b2080d578f582"] }),
+            json!({ "source": "t", "cluster": null, "time_ms": null }),
+            json!({ "source": "t", "cluster": null, "time_ms": 1_767_225_600_000_i64 }),
+            json!({ "backup": null, "cluster": null, "time_ms": null, "allow_partial": false, "force": false }),
+        ]
+    );
+}
+
+#[test]
 fn changes_of_schemas_and_znodes_have_one_record_each() {
     let broker = start(&ZOOKEEPER_FLAGS);
     for _ in 0..2 {

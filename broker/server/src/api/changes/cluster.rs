@@ -73,11 +73,17 @@ pub(super) fn rebuild_log(call: &Call, _: &MetadataImage) -> Described {
     if request.validate_only {
         return Ok(None);
     }
-    let new = json!({ "partition": request.partition, "generations": request.generations });
+    let generations: Value = request.generations.iter().map(|id| format!("{id:016x}")).collect();
+    let new = json!({ "partition": request.partition, "generations": generations });
     let read = reader!(RebuildLogResponse, |response, results| {
         (results.whole, results.is_running) = (Some(response.error_code), response.is_running);
     });
     describe([Change::new("topic", &request.topic, &Value::Null, &new)], read)
+}
+
+/// None if the request asks for the newest restore point.
+fn time_limit(time_ms: i64) -> Option<i64> {
+    (time_ms != i64::MAX).then_some(time_ms)
 }
 
 /// Omits the URL, which may contain credentials, and must be the cluster's own anyway.
@@ -87,9 +93,9 @@ pub(super) fn restore(call: &Call, _: &MetadataImage) -> Described {
         return Ok(None);
     }
     let new = json!({
-        "backup": format!("{:016x}", request.backup),
+        "backup": (request.backup != 0).then(|| format!("{:016x}", request.backup)),
         "cluster": request.cluster,
-        "time_ms": request.time_ms,
+        "time_ms": time_limit(request.time_ms),
         "allow_partial": request.allow_partial,
         "force": request.force,
     });
@@ -101,7 +107,7 @@ pub(super) fn restore_topic(call: &Call, _: &MetadataImage) -> Described {
     if request.validate_only {
         return Ok(None);
     }
-    let new = json!({ "source": request.source, "cluster": request.cluster, "time_ms": request.time_ms });
+    let new = json!({ "source": request.source, "cluster": request.cluster, "time_ms": time_limit(request.time_ms) });
     let read = reader!(RestoreTopicResponse, |response, results| {
         (results.whole, results.is_running) = (Some(response.error_code), response.is_running);
     });
