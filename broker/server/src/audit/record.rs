@@ -85,9 +85,15 @@ impl Change {
         self.old = encode(old);
     }
 
-    /// Replaces the new value.
+    /// Replaces the new value. If both are objects, other fields are kept.
     pub fn set_new(&mut self, new: &Value) {
-        self.new = encode(new);
+        self.new = match (serde_json::from_str(&self.new), new) {
+            (Ok(Value::Object(mut fields)), Value::Object(chosen)) => {
+                fields.extend(chosen.clone());
+                encode(&fields.into())
+            }
+            _ => encode(new),
+        };
     }
 }
 

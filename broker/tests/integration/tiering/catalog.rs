@@ -231,7 +231,7 @@ fn a_topic_that_a_recovered_quorum_lacks_keeps_its_chunks_and_can_be_restored() 
 #[test]
 fn a_corrupt_first_chunk_is_reported_instead_of_being_skipped() {
     let bucket = Bucket::new();
-    let flags = bucket.flags(&[RESTORE_POINT_SETTINGS[1]]);
+    let flags = bucket.flags(&[RESTORE_POINT_SETTINGS[1], "audit_topic_enable=true"]);
     let broker = RunningBroker::start(&flags);
     run(&broker, &format!("topic create t {TIERED}"));
     ["first\n", "second\n"].iter().for_each(|records| tier(&broker, "t", "", records));
@@ -246,6 +246,31 @@ fn a_corrupt_first_chunk_is_reported_instead_of_being_skipped() {
     assert!(error.contains("choose a generation"), "{error}");
     run(&broker, &format!("log rebuild t --generation {} --execute", generation.display()));
     assert_eq!(run(&broker, "consume t"), "first\nsecond\n");
+    let outcomes = audit_records(&broker, "RebuildLog").into_iter().map(|record| record["outcome"].clone());
+    assert_eq!(Vec::from_iter(outcomes), ["failed", "success"]);
+}
+
+/// The records of finished operations, once one has succeeded.
+fn audit_records(broker: &RunningBroker, operation: &str) -> Vec<Value> {
+    let read = || -> Vec<Value> {
+        let text = try_brokerctl(broker, "consume __audit_log", "").unwrap_or_default();
+        let records = text.lines().map(|line| serde_json::from_str::<Value>(line).expect("JSON"));
+        records.filter(|record| record["operation"] == operation && record["outcome"] != "running").collect()
+    };
+    wait_until(|| read().iter().any(|record| record["outcome"] == "success"));
+    read()
+}
+
+#[test]
+fn the_audit_record_of_a_restore_names_its_point() {
+    let bucket = Bucket::new();
+    let broker = RunningBroker::start(&bucket.flags(&["audit_topic_enable=true"]));
+    run(&broker, &format!("topic create t {TIERED}"));
+    tier(&broker, "t", "", "record\n");
+    await_point(&broker, true);
+    run(&broker, "topic restore t --as copy");
+    let new = &audit_records(&broker, "RestoreTopic")[0]["new"];
+    assert!(new["source"] == "t" && new["point"]["time_ms"].as_i64() > Some(0), "{new}");
 }
 
 #[test]

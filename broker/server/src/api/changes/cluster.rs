@@ -77,6 +77,11 @@ pub(super) fn rebuild_log(call: &Call, _: &MetadataImage) -> Described {
     let new = json!({ "partition": request.partition, "generations": generations });
     let read = reader!(RebuildLogResponse, |response, results| {
         (results.whole, results.is_running) = (Some(response.error_code), response.is_running);
+        // Generation 0 marks the offsets that are still missing.
+        let ranges = response.ranges.iter().filter(|range| range.is_chosen || range.generation == 0);
+        results.only = ranges
+            .map(|range| if range.is_chosen { 0 } else { protocol::ErrorCode::OFFSET_NOT_AVAILABLE.0 })
+            .collect();
     });
     describe([Change::new("topic", &request.topic, &Value::Null, &new)], read)
 }
@@ -84,6 +89,11 @@ pub(super) fn rebuild_log(call: &Call, _: &MetadataImage) -> Described {
 /// None if the request asks for the newest restore point.
 fn time_limit(time_ms: i64) -> Option<i64> {
     (time_ms != i64::MAX).then_some(time_ms)
+}
+
+/// The restore point that a response names, if any.
+fn restore_point(backup: i64, time_ms: i64) -> Option<Value> {
+    (backup != 0).then(|| json!({ "point": { "backup": format!("{backup:016x}"), "time_ms": time_ms } }))
 }
 
 /// Omits the URL, which may contain credentials, and must be the cluster's own anyway.
@@ -99,7 +109,11 @@ pub(super) fn restore(call: &Call, _: &MetadataImage) -> Described {
         "allow_partial": request.allow_partial,
         "force": request.force,
     });
-    describe([Change::new("cluster", "", &Value::Null, &new)], whole!(RestoreClusterResponse))
+    let read = reader!(RestoreClusterResponse, |response, results| {
+        results.whole = Some(response.error_code);
+        results.new = restore_point(response.backup, response.time_ms);
+    });
+    describe([Change::new("cluster", "", &Value::Null, &new)], read)
 }
 
 pub(super) fn restore_topic(call: &Call, _: &MetadataImage) -> Described {
@@ -110,6 +124,7 @@ pub(super) fn restore_topic(call: &Call, _: &MetadataImage) -> Described {
     let new = json!({ "source": request.source, "cluster": request.cluster, "time_ms": time_limit(request.time_ms) });
     let read = reader!(RestoreTopicResponse, |response, results| {
         (results.whole, results.is_running) = (Some(response.error_code), response.is_running);
+        results.new = restore_point(response.backup, response.time_ms);
     });
     describe([Change::new("topic", &request.name, &Value::Null, &new)], read)
 }
