@@ -184,7 +184,7 @@ fn written_text(written: u64) -> String {
 fn hint_for_code(code: ErrorCode) -> Option<&'static str> {
     Some(match code {
         ErrorCode::TOPIC_ALREADY_EXISTS => {
-            "change the topic with 'brokerctl topic alter', or use --if-not-exists to ignore this error"
+            "choose another name, or change the topic with 'brokerctl topic alter'; 'topic create --if-not-exists' ignores this error"
         }
         ErrorCode::INVALID_REPLICATION_FACTOR => {
             "the replication factor cannot exceed the number of brokers; 'brokerctl cluster' lists them"
