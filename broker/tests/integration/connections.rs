@@ -322,3 +322,23 @@ fn the_list_covers_the_cluster_and_names_a_broker_that_is_down() {
     let table = brokerctl(first, "connection list", "");
     assert!(table.contains("on-2") && table.contains("broker 3 are missing: it is down"), "{table}");
 }
+
+#[test]
+fn the_list_names_a_broker_that_hangs() {
+    let cluster = RunningCluster::start_controllers(1, &["broker.session.timeout.ms=600000"]);
+    let (first, second) = (cluster.join(2, &[]), cluster.join(3, &[]));
+    let _applications = [&first, &second].map(|broker| {
+        let mut application = Application::connect(broker, "app");
+        application.produce("absent", 10);
+        application
+    });
+    wait_until(|| get(&first, "/v1/connections?client_id=app")["total"] == 2);
+    wait_until(|| json(&first, "connection list --client-id app")["total"] == 2);
+    second.suspend();
+    let expected = json!([1, [{ "broker": 3, "reason": "it did not respond within 3 s" }]]);
+    for list in
+        [get(&first, "/v1/connections?client_id=app"), json(&first, "connection list --client-id app")]
+    {
+        assert_eq!(json!([list["total"], list["missing_brokers"]]), expected);
+    }
+}

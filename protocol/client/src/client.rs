@@ -98,12 +98,32 @@ impl<T: Transport> Client<T> {
         if let Some(connection) = self.routed(Target::Broker(id)).await? {
             return Ok(connection);
         }
+        self.connect(&self.address_of(id).await?).await
+    }
+
+    /// Like [`Client::broker`], with `timeout` for each step of connecting. A new connection is not pooled.
+    pub(crate) async fn broker_within(
+        &self,
+        id: i32,
+        timeout: Duration,
+    ) -> Result<PooledConnection<T::Stream>, ClientError> {
+        if let Some(connection) = self.routed(Target::Broker(id)).await? {
+            return Ok(connection);
+        }
+        let address = self.address_of(id).await?;
+        if let Some(connection) = self.pool.take(&address) {
+            return Ok(connection);
+        }
+        let config = Config { request_timeout: timeout, ..self.config.clone() };
+        Ok(PooledConnection::unpooled(Connection::open(&self.transport, &config, &address).await?))
+    }
+
+    async fn address_of(&self, id: i32) -> Result<String, ClientError> {
         let cached = self.cache().brokers.get(&id).cloned();
-        let address = match cached {
-            Some(address) => address,
-            None => self.brokers().await?.remove(&id).ok_or(ClientError::UnknownBroker { id })?,
-        };
-        self.connect(&address).await
+        match cached {
+            Some(address) => Ok(address),
+            None => self.brokers().await?.remove(&id).ok_or(ClientError::UnknownBroker { id }),
+        }
     }
 
     /// A connection to `host:port`.

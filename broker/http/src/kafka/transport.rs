@@ -12,7 +12,7 @@ use broker_engine::controller::CONTROLLER_SHARD;
 use broker_runtime::placement::ShardId;
 use broker_server::api::console_links;
 use broker_server::shard::InternalRequestError;
-use broker_server::shard::peers::{self, PeerError};
+use broker_server::shard::peers::PeerError;
 use broker_transport::net::LENGTH_BYTES;
 use bytes::Bytes;
 use coord::types::BrokerId;
@@ -200,6 +200,9 @@ impl NodeStream<'_> {
         let (node, is_local) = (self.node, self.node == self.operator.node_id());
         let (reservation, tenant) = (self.reservation.clone(), account::tenant().on_node(node.0));
         let session = caller.session.clone();
+        if console_links::is_change_request(&request) {
+            caller.mark_audited();
+        }
         let shard = match caller.port {
             Port::Proxy => ShardId(NEXT_SHARD.fetch_add(1, Ordering::Relaxed) % admin.broker.shard_count()),
             _ => CONTROLLER_SHARD,
@@ -212,7 +215,7 @@ impl NodeStream<'_> {
                 }
                 let segments = match is_local {
                     true => console_links::handle_locally(&shard, session, request).await?,
-                    false => peers::forward_to_node(&shard, node, &session, request).await?,
+                    false => console_links::handle_remotely(&shard, node, session, request).await?,
                 };
                 Ok(ResponseFrame::new(segments, reservation, tenant))
             }
@@ -272,7 +275,10 @@ impl Stream for NodeStream<'_> {
     async fn receive(&mut self, timeout: Duration) -> Result<Bytes, ClientError> {
         let request = self.request.take().ok_or_else(|| self.error("no request is pending"))?;
         let is_fetch = request.starts_with(&(ApiKey::Fetch as i16).to_be_bytes());
-        match tokio::time::timeout(timeout + RESPONSE_GRACE, self.exchange(request)).await {
+        // This request has no timeout of its own whose response would be worth waiting for.
+        let is_immediate = request.starts_with(&(ApiKey::DescribeConnections as i16).to_be_bytes());
+        let grace = if is_immediate { Duration::ZERO } else { RESPONSE_GRACE };
+        match tokio::time::timeout(timeout + grace, self.exchange(request)).await {
             Ok(Ok(frame)) => {
                 let ResponseFrame { segments, bytes, _share } = frame.map_err(no_memory)?;
                 // Readers fetch in a loop, and charge their batches themselves.
@@ -292,7 +298,10 @@ impl Stream for NodeStream<'_> {
                 })
             }
             Ok(Err(error)) => Err(self.error(error.to_string())),
-            Err(_) => Err(self.error("request timed out")),
+            Err(_) => Err(ClientError::Connection {
+                address: self.peer(),
+                source: io::Error::new(io::ErrorKind::TimedOut, "request timed out"),
+            }),
         }
     }
 }

@@ -3,14 +3,19 @@
 use std::borrow::Cow;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
+use std::io::ErrorKind;
+use std::time::Duration;
 
-use protocol::ErrorCode;
 use protocol::client::connections::ConnectionOrder;
 use protocol::messages::describe_connections::{DescribeConnectionsRequest, DescribedConnection};
+use protocol::{ErrorCode, Message};
 use serde_json::{Value, json};
 
 use crate::fan_out::{BrokerResult, fan_out};
 use crate::{Client, ClientError, Transport, check};
+
+/// The timeout for each of several brokers, so that one that hangs does not hold up the list.
+const BROKER_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Selects connections. The filters are those of the request in `protocol/schema/connections.txt`.
 #[derive(Debug, Clone, Copy, Default)]
@@ -76,15 +81,19 @@ impl<T: Transport> Client<T> {
     ) -> Result<ConnectionList, ClientError> {
         let selected = brokers.iter().filter(|(id, _)| query.broker.is_none_or(|broker| broker == *id));
         let (fenced, active): (Vec<_>, Vec<_>) = selected.partition(|(_, is_fenced)| *is_fenced);
+        let timeout = match active.len() {
+            1 => self.config().request_timeout,
+            _ => self.config().request_timeout.min(BROKER_TIMEOUT),
+        };
         let mut responses =
-            fan_out(active.iter().map(|&&(id, _)| (id, self.connections_on(id, query)))).await;
+            fan_out(active.iter().map(|&&(id, _)| (id, self.connections_on(id, query, timeout)))).await;
         if responses.found.is_empty() {
             let id = query.broker.or(fenced.first().map(|(id, _)| *id)).unwrap_or(-1);
             let failed = responses.broker_errors.pop_first();
             return Err(failed.map_or(ClientError::UnknownBroker { id }, |(_, error)| error));
         }
         let down = fenced.iter().map(|(id, _)| (*id, "it is down".to_owned()));
-        let failed = responses.broker_errors.iter().map(|(id, error)| (*id, failure_text(error)));
+        let failed = responses.broker_errors.iter().map(|(id, error)| (*id, failure_text(error, timeout)));
         let mut list = ConnectionList { missing_brokers: down.chain(failed).collect(), ..Default::default() };
         for part in responses.found {
             list.total = list.total.saturating_add(part.total);
@@ -95,7 +104,12 @@ impl<T: Transport> Client<T> {
         Ok(list)
     }
 
-    async fn connections_on(&self, broker: i32, query: ConnectionQuery<'_>) -> BrokerResult<ConnectionList> {
+    async fn connections_on(
+        &self,
+        broker: i32,
+        query: ConnectionQuery<'_>,
+        timeout: Duration,
+    ) -> BrokerResult<ConnectionList> {
         let request = DescribeConnectionsRequest {
             user: query.user.map(Into::into),
             client_id: query.client_id.map(Into::into),
@@ -105,8 +119,8 @@ impl<T: Transport> Client<T> {
             limit: i32::try_from(query.limit).unwrap_or(i32::MAX),
             ..Default::default()
         };
-        let mut connection = self.broker(broker).await?;
-        let response = connection.call(&request).await?;
+        let mut connection = self.broker_within(broker, timeout).await?;
+        let response = connection.call_with(&request, DescribeConnectionsRequest::VERSIONS, timeout).await?;
         let action = || format!("listing the connections of broker {broker}");
         check(action, response.error_code, response.error_message.as_deref())?;
         Ok(vec![Ok(ConnectionList {
@@ -117,7 +131,12 @@ impl<T: Transport> Client<T> {
     }
 }
 
-fn failure_text(error: &ClientError) -> String {
+fn failure_text(error: &ClientError, timeout: Duration) -> String {
+    if let ClientError::Connect { source, .. } | ClientError::Connection { source, .. } = error
+        && matches!(source.kind(), ErrorKind::TimedOut | ErrorKind::WouldBlock)
+    {
+        return format!("it did not respond within {} s", timeout.as_secs_f32());
+    }
     let text = error.to_string();
     // The console does not negotiate versions, and a link between nodes carries only a message.
     let is_unsupported = matches!(error, ClientError::Unsupported { .. })
