@@ -34,7 +34,9 @@ pub fn snapshot(shard: &Rc<Shard>) -> LocalBoxFuture<'static, MetricsSnapshot> {
         collected.traffic = shard.metrics.traffic();
         if let Some(store) = shard.store.get() {
             let sizes = store.sizes().into_iter();
-            let logs = sizes.filter_map(|(id, bytes)| Some((id, bytes, store.partition(&id)?.offsets())));
+            let logs = sizes.filter_map(|(id, bytes)| {
+                store.partition(&id).map(|log| (id, bytes, log.offsets(), log.last_known_log_start_offset()))
+            });
             let (image, live) = (shard.image(), shard.live_config());
             collected.topics =
                 shard.metrics.topics.stats(&image, shard.broker_id(), &live.topic_defaults, logs);

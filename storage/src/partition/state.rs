@@ -479,7 +479,7 @@ impl LogState {
 
     pub(crate) fn set_config(&mut self, config: Rc<LogConfig>) {
         if let Some(tier) = self.log.tier.as_mut().filter(|_| config.tiering.is_none()) {
-            tier.manifest = None;
+            (tier.manifest, tier.last_log_start) = (None, None);
         }
         self.log.config = config;
     }

@@ -25,6 +25,10 @@ pub(crate) struct TieringState {
     pub manifest: Option<Rc<Manifest>>,
     /// Whether the manifest was needed since the last `take_manifest_demand`.
     pub is_manifest_needed: bool,
+    /// The log start offset of the last manifest. Only for monitoring, because it may be outdated.
+    pub last_log_start: Option<Offset>,
+    /// Whether `last_log_start` was needed since the last `take_log_start_demand`.
+    pub is_log_start_needed: bool,
     /// The offset below which records must be uploaded without delay, for local retention or
     /// `require_upload`.
     pub required_upload_end: Offset,
@@ -141,6 +145,23 @@ impl<D: Disk> PartitionLog<D> {
         }
     }
 
+    /// The log start offset for monitoring. Without a manifest, returns that of the last one, if any, and
+    /// requests a new one.
+    pub fn last_known_log_start_offset(&self) -> Option<Offset> {
+        self.exact_log_start_offset().ok().or_else(|| {
+            let mut state = self.inner.state.borrow_mut();
+            let local_start = state.log_start;
+            let tier = state.tier_mut();
+            tier.is_log_start_needed = true;
+            tier.last_log_start.map(|start| start.min(local_start))
+        })
+    }
+
+    /// Whether [`Self::last_known_log_start_offset`] lacked a manifest since the last call.
+    pub fn take_log_start_demand(&self) -> bool {
+        std::mem::take(&mut self.inner.state.borrow_mut().tier_mut().is_log_start_needed)
+    }
+
     /// The remote part of a tiered log, if it is known.
     pub fn manifest(&self) -> Option<Rc<Manifest>> {
         self.inner.state.borrow().manifest().cloned()
@@ -148,7 +169,12 @@ impl<D: Disk> PartitionLog<D> {
 
     /// Installs a manifest that the catalog has committed, or clears it.
     pub fn set_manifest(&self, manifest: Option<Rc<Manifest>>) {
-        self.inner.state.borrow_mut().tier_mut().manifest = manifest;
+        let mut state = self.inner.state.borrow_mut();
+        state.tier_mut().manifest = manifest;
+        if let Some(start) = state.manifest().map(|manifest| manifest.log_start) {
+            state.tier_mut().last_log_start = Some(start);
+        }
+        drop(state);
         self.wake_readers();
     }
 

@@ -3,7 +3,7 @@
 use broker_runtime::metrics::Samples;
 use coord::health::ReplicaCounts;
 use coord::types::PartitionId;
-use storage::LogOffsets;
+use storage::{LogOffsets, Offset};
 
 /// A replica on this broker.
 #[derive(Debug, Clone, Copy)]
@@ -11,6 +11,8 @@ pub(super) struct PartitionStats {
     pub(super) index: PartitionId,
     pub(super) size_bytes: u64,
     pub(super) offsets: LogOffsets,
+    /// `None` until the replica of a tiered partition has loaded a manifest.
+    pub(super) log_start: Option<Offset>,
     /// `None` on a follower.
     pub(super) replicas: Option<ReplicaCounts>,
 }
@@ -20,14 +22,20 @@ impl PartitionStats {
     pub(super) fn collect(&self, topic: &str, samples: &mut Samples) {
         let labels = [("topic", topic), ("partition", &self.index.0.to_string())];
         PartitionTotals::of([self]).collect(&labels, samples);
-        let LogOffsets { log_start_offset, log_end_offset, high_watermark, last_stable_offset, .. } =
-            self.offsets;
+        let LogOffsets { log_end_offset, high_watermark, last_stable_offset, .. } = self.offsets;
+        if let Some(start) = self.log_start {
+            samples.gauge(
+                "kafka_log_log_logstartoffset",
+                "Log start offset of the replica.",
+                &labels,
+                start.0 as f64,
+            );
+        }
         // As in Kafka, followers report 0, so that a sum over all brokers counts a partition once.
         let (replicas, in_sync, unstable) = self.replicas.map_or((0, 0, 0), |counts| {
             (counts.replicas as i64, counts.in_sync as i64, high_watermark.0 - last_stable_offset.0)
         });
         for (name, help, value) in [
-            ("kafka_log_log_logstartoffset", "Log start offset of the replica.", log_start_offset.0),
             ("kafka_log_log_logendoffset", "Log end offset of the replica.", log_end_offset.0),
             ("kafka_cluster_partition_replicascount", "Replicas of the partition; 0 on followers.", replicas),
             ("kafka_cluster_partition_insyncreplicascount", "In-sync replicas; 0 on followers.", in_sync),

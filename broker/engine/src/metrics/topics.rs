@@ -47,17 +47,17 @@ impl TopicCounters {
     }
 
     /// Returns the statistics of all topics with partitions or traffic on this shard, and prunes the counters
-    /// of deleted topics. `logs` has the size and offsets of each replica.
+    /// of deleted topics. `logs` has the size, offsets and last known log start offset of each replica.
     pub fn stats(
         &self,
         image: &MetadataImage,
         broker: BrokerId,
         defaults: &TopicDefaults,
-        logs: impl Iterator<Item = (TopicIdPartition, u64, LogOffsets)>,
+        logs: impl Iterator<Item = (TopicIdPartition, u64, LogOffsets, Option<storage::Offset>)>,
     ) -> Topics {
         let mut topics = Topics::default();
         let mut min_isrs = ahash::AHashMap::new();
-        for (id, size_bytes, offsets) in logs {
+        for (id, size_bytes, offsets, log_start) in logs {
             let Some(topic) = image.topic_by_id(id.topic_id) else { continue };
             let replicas =
                 topic.partition(id.partition).filter(|state| state.leader == broker).map(|state| {
@@ -67,7 +67,13 @@ impl TopicCounters {
                 });
             let stats = topics.entry(topic.id).or_insert_with(|| TopicStats::new(&topic.name));
             stats.size_bytes += size_bytes;
-            stats.partitions.push(PartitionStats { index: id.partition, size_bytes, offsets, replicas });
+            stats.partitions.push(PartitionStats {
+                index: id.partition,
+                size_bytes,
+                offsets,
+                log_start,
+                replicas,
+            });
         }
         self.0.borrow_mut().retain(|topic_id, traffic| {
             let Some(topic) = image.topic_by_id(*topic_id) else { return false };

@@ -18,12 +18,16 @@ const LOGGER: &str = "broker::remote";
 /// How long a follower caches a manifest. Until the cached copy expires, the follower may serve deleted
 /// records.
 const MANIFEST_TTL_TICKS: i64 = 10;
+/// How often a follower loads a manifest only to report its log start offset, at most.
+const LOG_START_TTL_TICKS: i64 = 60;
 
 /// The tiering state of a shard's follower replicas.
 #[derive(Default)]
 pub(super) struct Followers {
     /// The time of each partition's last manifest request.
     requested_ms: BTreeMap<TopicIdPartition, MonotonicMs>,
+    /// The time of each partition's last manifest request for its log start offset.
+    log_start_requested_ms: BTreeMap<TopicIdPartition, MonotonicMs>,
     /// The earliest time of each partition's next chunk verification. `NEVER` while one is in progress.
     resume_at_ms: Rc<RefCell<BTreeMap<TopicIdPartition, MonotonicMs>>>,
 }
@@ -37,6 +41,8 @@ impl Followers {
     ) {
         let (now_ms, tick_ms) = (host.now_ms(), host.remote().settings.tick_ms);
         self.requested_ms.retain(|_, requested_ms| now_ms - *requested_ms < MANIFEST_TTL_TICKS * tick_ms);
+        self.log_start_requested_ms
+            .retain(|_, requested_ms| now_ms - *requested_ms < LOG_START_TTL_TICKS * tick_ms);
         self.resume_at_ms.borrow_mut().retain(|_, resume_at_ms| now_ms < *resume_at_ms);
         for log in logs {
             self.refresh_manifest(host, log);
@@ -49,7 +55,13 @@ impl Followers {
         if !self.requested_ms.contains_key(&log.id()) && log.manifest().is_some() {
             log.set_manifest(None);
         }
-        if log.take_manifest_demand() {
+        let is_log_start_due = !self.log_start_requested_ms.contains_key(&log.id())
+            && log.take_log_start_demand()
+            && log.manifest().is_none();
+        if is_log_start_due {
+            self.log_start_requested_ms.insert(log.id(), host.now_ms());
+        }
+        if log.take_manifest_demand() || is_log_start_due {
             self.requested_ms.insert(log.id(), host.now_ms());
             let (shard, log) = (Rc::clone(host), log.clone());
             host.spawn(Box::pin(async move {

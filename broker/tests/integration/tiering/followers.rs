@@ -1,5 +1,7 @@
 //! Tests of followers that may hold the last intact copy of records that their leader has only in the bucket.
 
+use protocol::messages::delete_records::{DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic};
+
 use super::*;
 
 const NO_UPLOAD_DELAY: &[&str] = &["remote_upload_delay_max_ms=0"];
@@ -308,4 +310,29 @@ fn a_follower_never_uploads_records_that_an_unclean_leader_has_replaced() {
     cluster.restart(1);
     wait_until(|| cluster.log(1).contains("this broker may have the last copy"));
     assert_eq!(bucket.chunks_with("wrong"), [] as [PathBuf; 0]);
+}
+
+#[test]
+fn a_follower_reports_the_log_start_offset_of_the_partition() {
+    let bucket = Bucket::new();
+    let cluster = start(&bucket, NO_UPLOAD_DELAY, "1,2");
+    let broker = cluster.node(3);
+    await_replicas(broker);
+    run(broker, "topic alter t --set local.retention.ms=0");
+    tier(broker, "t", "", &numbers(1..=10));
+    let mut operator = crate::client::Client::new(cluster.node(1));
+    for start in [3, 7] {
+        let partitions =
+            vec![DeleteRecordsPartition { partition_index: 0, offset: start, ..Default::default() }];
+        let topics = vec![DeleteRecordsTopic { name: "t".into(), partitions, ..Default::default() }];
+        let request = DeleteRecordsRequest { topics, timeout_ms: 30_000, ..Default::default() };
+        wait_until(|| {
+            operator.call(&request, 1, |response| response.topics[0].partitions[0].error_code) == 0
+        });
+        wait_until(|| {
+            let metrics = cluster.node(2).http_get("/metrics").1;
+            let mut lines = metrics.lines().filter(|line| line.starts_with("kafka_log_log_logstartoffset{"));
+            lines.any(|line| line.contains("topic=\"t\"") && line.ends_with(&format!(" {start}")))
+        });
+    }
 }
