@@ -89,7 +89,7 @@ impl<T: Transport> Client<T> {
             is_transient.set(match result.as_ref().err().and_then(ClientError::code) {
                 // A new leader needs a moment to learn its high watermark.
                 Some(ErrorCode::OFFSET_NOT_AVAILABLE) => true,
-                // The latter also means that a cloned or restored partition is still being opened.
+                // Like Kafka's clients: after a disk failure, another replica takes over.
                 Some(ErrorCode::NOT_LEADER_OR_FOLLOWER | ErrorCode::KAFKA_STORAGE_ERROR) => {
                     self.reroute_to_current_leaders(&mut leaders).await?;
                     true

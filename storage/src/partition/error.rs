@@ -13,10 +13,12 @@ pub enum AppendError {
     /// The partition is deleted, being deleted, or sealed for a move to another data directory.
     #[error("the partition has been deleted")]
     Deleted,
-    /// The partition is damaged, was taken offline after a failure, or is still being loaded from tiered
-    /// storage.
+    /// The partition is damaged, or was taken offline after a failure.
     #[error("the partition is offline: {0}")]
     Offline(Rc<str>),
+    /// The log must first be restored, or compared with the catalog of tiered storage.
+    #[error("the partition is being loaded from tiered storage")]
+    Loading,
     /// The log is being truncated to follow a new leader.
     #[error("the log is being truncated")]
     BeingTruncated,
@@ -59,6 +61,11 @@ pub enum AppendError {
         got: i32,
         expected: i32,
     },
+    /// A transactional batch starts with a sequence number of an ended transaction.
+    #[error(
+        "producer {producer_id} reused sequence number {sequence} of an ended transaction; abort the transaction"
+    )]
+    ReusedSequence { producer_id: ProducerId, sequence: i32 },
     /// The producer was fenced by a newer epoch.
     #[error("epoch {received} of producer {producer_id} is older than {current}")]
     InvalidProducerEpoch {
@@ -123,10 +130,14 @@ impl AppendError {
     pub fn code(&self) -> ErrorCode {
         match self {
             Self::Deleted => ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
-            Self::StaleLeaderEpoch { .. } | Self::BeingTruncated => ErrorCode::NOT_LEADER_OR_FOLLOWER,
+            Self::StaleLeaderEpoch { .. } | Self::BeingTruncated | Self::Loading => {
+                ErrorCode::NOT_LEADER_OR_FOLLOWER
+            }
             Self::LargerThanSegment { .. } => ErrorCode::RECORD_LIST_TOO_LARGE,
             Self::LargerThanJournal { .. } => ErrorCode::MESSAGE_TOO_LARGE,
             Self::OutOfOrderSequence { .. } => ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER,
+            // librdkafka then aborts and bumps its epoch. It treats OUT_OF_ORDER_SEQUENCE_NUMBER as fatal.
+            Self::ReusedSequence { .. } => ErrorCode::UNKNOWN_PRODUCER_ID,
             Self::InvalidProducerEpoch { .. } => ErrorCode::INVALID_PRODUCER_EPOCH,
             Self::InvalidTransactionState { .. } => ErrorCode::INVALID_TXN_STATE,
             Self::CoordinatorFenced { .. } => ErrorCode::TRANSACTION_COORDINATOR_FENCED,
@@ -151,10 +162,12 @@ pub enum ReadError {
     /// DeleteRecords with this error.
     #[error("the partition has been deleted")]
     Deleted,
-    /// The partition is damaged, was taken offline after a failure, or is still being loaded from tiered
-    /// storage.
+    /// The partition is damaged, or was taken offline after a failure.
     #[error("the partition is offline: {0}")]
     Offline(Rc<str>),
+    /// The log must first be restored, or compared with the catalog of tiered storage.
+    #[error("the partition is being loaded from tiered storage")]
+    Loading,
     /// This replica has lost the records from `first` to `last`.
     #[error(
         "the records at offsets {first} to {last} are missing from this replica; see 'brokerctl log repair'"
@@ -188,6 +201,7 @@ impl ReadError {
         match self {
             Self::OffsetOutOfRange { .. } => ErrorCode::OFFSET_OUT_OF_RANGE,
             Self::Deleted => ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
+            Self::Loading => ErrorCode::NOT_LEADER_OR_FOLLOWER,
             Self::Offline(_) | Self::Missing { .. } | Self::Remote(_) | Self::Storage(_) => {
                 ErrorCode::KAFKA_STORAGE_ERROR
             }

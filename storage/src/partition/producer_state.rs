@@ -127,8 +127,16 @@ pub struct ProducerEntry {
 
 impl ProducerEntry {
     /// The base sequence of the producer's next batch in this epoch.
-    pub(crate) fn next_sequence(&self) -> i32 {
+    fn next_sequence(&self) -> i32 {
         self.batches.back().map_or(0, |last| add_sequence(last.last_sequence, 1))
+    }
+
+    /// Whether a retained batch that precedes the open transaction, if any, contains this sequence number.
+    pub(crate) fn used_before_transaction(&self, sequence: i32) -> bool {
+        self.batches.iter().any(|batch| {
+            subtract_sequence(batch.last_sequence, sequence) <= batch.offset_delta
+                && self.transaction_start.is_none_or(|start| batch.last_offset < start)
+        })
     }
 
     /// Creates an entry without transaction state from a producer's last batches.

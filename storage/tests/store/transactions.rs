@@ -144,10 +144,26 @@ fn a_batch_with_the_sequence_of_an_ended_transaction_is_no_duplicate() {
     let send = |sequence| produce(&log, data(7, 0, sequence, true), 2);
     send(0).unwrap();
     end_txn(&log, (7, 0), false, 0, TXN_V1).unwrap();
-    assert!(matches!(send(0), Err(AppendError::OutOfOrderSequence { expected: 2, .. })));
+    for (sequence, count) in [(0, 2), (0, 1), (0, 3), (1, 2)] {
+        let reused = produce(&log, data(7, 0, sequence, true), count).unwrap_err();
+        assert_eq!(reused.code(), protocol::ErrorCode::UNKNOWN_PRODUCER_ID, "{sequence}, {count}");
+    }
+    assert!(matches!(send(3), Err(AppendError::OutOfOrderSequence { expected: 2, .. })));
     send(2).unwrap();
-    assert!(matches!(send(0), Err(AppendError::OutOfOrderSequence { expected: 4, .. })));
+    assert!(matches!(send(0), Err(AppendError::ReusedSequence { sequence: 0, .. })));
+    assert!(matches!(send(3), Err(AppendError::OutOfOrderSequence { expected: 4, .. })));
     assert!(send(2).unwrap().duplicate);
+}
+
+#[test]
+fn a_log_that_is_being_restored_returns_a_leader_error() {
+    let (_run, log) = open(&SimDisk::new(1), &replicated(small_log_config()));
+    log.set_restoring(true);
+    let not_leader = protocol::ErrorCode::NOT_LEADER_OR_FOLLOWER;
+    assert_eq!(produce(&log, data(7, 0, 0, true), 1).unwrap_err().code(), not_leader);
+    assert_eq!(log.check_readable().unwrap_err().code(), not_leader);
+    log.set_restoring(false);
+    produce(&log, data(7, 0, 0, true), 1).unwrap();
 }
 
 #[test]

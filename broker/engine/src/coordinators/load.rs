@@ -45,7 +45,12 @@ impl LoadError {
     fn is_retriable(&self) -> bool {
         matches!(
             self,
-            LoadError::Read(ReadError::Storage(_) | ReadError::Missing { .. } | ReadError::Offline(_))
+            LoadError::Read(
+                ReadError::Storage(_)
+                    | ReadError::Missing { .. }
+                    | ReadError::Offline(_)
+                    | ReadError::Loading
+            )
         )
     }
 }

@@ -387,10 +387,10 @@ async fn append_one<H: Host>(
 }
 
 /// Removes a replica whose log no longer matches its state machine. The error is ignored if the log is
-/// deleted or closing, and logged if it is offline. Any other error stops the broker.
+/// deleted, loading or closing, and logged if it is offline. Any other error stops the broker.
 fn fail_replica<H: Host>(host: &Rc<H>, hosted: &HostedReplica<H::Disk>, error: ReadError) {
     match error {
-        ReadError::Deleted | ReadError::Storage(storage::StorageError::Closing) => {}
+        ReadError::Deleted | ReadError::Loading | ReadError::Storage(storage::StorageError::Closing) => {}
         ReadError::Offline(ref reason) => {
             host.on_replica_event(hosted, ReplicaEvent::Offline(reason));
             broker_log::error!(partition = %hosted.id, %error, "replica is offline");

@@ -155,8 +155,10 @@ fn an_unknown_partition_is_retried_while_another_broker_knows_it() {
 }
 
 #[test]
-fn offsets_are_retried_while_the_leader_opens_the_partition() {
-    for error in [ErrorCode::OFFSET_NOT_AVAILABLE, ErrorCode::KAFKA_STORAGE_ERROR] {
+fn offsets_are_retried_after_transient_errors_of_the_leader() {
+    for error in
+        [ErrorCode::OFFSET_NOT_AVAILABLE, ErrorCode::NOT_LEADER_OR_FOLLOWER, ErrorCode::KAFKA_STORAGE_ERROR]
+    {
         let cluster = Cluster::new(&[2]);
         cluster.on(ApiKey::ListOffsets, move |cluster, call| {
             let error_code = if cluster.calls(ApiKey::ListOffsets).len() < 3 { error.0 } else { 0 };

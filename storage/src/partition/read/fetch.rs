@@ -76,6 +76,9 @@ impl LogState {
     /// Checks that clients can read the log, and that `offset` is in range.
     pub(crate) fn check_read(&self, offset: Offset) -> Result<(), ReadError> {
         self.check_available()?;
+        if self.is_unverified() {
+            return Err(ReadError::Loading);
+        }
         if let Some(reason) = self.unavailable_reason() {
             return Err(ReadError::Offline(reason));
         }

@@ -148,12 +148,8 @@ impl LogFields {
         }
     }
 
-    /// The reason to reject client reads and appends, if the log is incomplete or is being loaded from tiered
-    /// storage.
+    /// The reason to reject client reads and appends, if the log is incomplete.
     pub(crate) fn unavailable_reason(&self) -> Option<Rc<str>> {
-        if self.is_unverified() {
-            return Some("it is being loaded from tiered storage".into());
-        }
         let reason = || {
             format!("records from offset {} on may be lost; see 'brokerctl log repair'", self.log_end).into()
         };

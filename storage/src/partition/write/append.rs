@@ -136,6 +136,9 @@ impl<D: Disk> PartitionLog<D> {
         context: AppendContext,
     ) -> Result<(), AppendError> {
         state.check_appendable()?;
+        if state.is_unverified() {
+            return Err(AppendError::Loading);
+        }
         if let Some(reason) = state.unavailable_reason() {
             return Err(AppendError::Offline(reason));
         }
@@ -218,16 +221,13 @@ fn check_sequence(
         SequenceCheck::Append => Ok(None),
         // A producer ends a transaction only after its retries, so this is a new batch. librdkafka reuses
         // sequence numbers after an abort, and acknowledging the batch as a duplicate would lose it.
-        SequenceCheck::Duplicate(original)
+        SequenceCheck::Duplicate(_) | SequenceCheck::OutOfOrder { .. }
             if kind == BatchKind::Transactional
                 && let Some(producer) = state.producers.get(producer_id)
-                && producer.transaction_start.is_none_or(|start| original.last_offset < start) =>
+                && producer.producer_epoch == epoch
+                && producer.used_before_transaction(sequence) =>
         {
-            Err(AppendError::OutOfOrderSequence {
-                producer_id,
-                got: sequence,
-                expected: producer.next_sequence(),
-            })
+            Err(AppendError::ReusedSequence { producer_id, sequence })
         }
         SequenceCheck::Duplicate(original) => {
             let offsets = (original.first_offset(), original.last_offset);
