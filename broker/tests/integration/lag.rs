@@ -2,7 +2,8 @@
 //! that many records.
 
 use protocol::messages::offset_commit::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
-use protocol::messages::{ConsumerGroupHeartbeatRequest, OffsetCommitRequest};
+use protocol::messages::share_fetch::{FetchPartition, FetchTopic};
+use protocol::messages::{ConsumerGroupHeartbeatRequest, OffsetCommitRequest, ShareFetchRequest};
 use serde_json::json;
 
 use crate::client::Client;
@@ -317,6 +318,51 @@ fn a_queue_that_cannot_write_its_dead_letters_is_reported_as_blocked() {
     case.run("topic create dlq.jobs --config errors.deadletterqueue.group.enable=true");
     wait_until(|| try_brokerctl(&broker, "cluster --check", "").is_ok());
     case.assert_receives("--share NAME", 29);
+}
+
+#[test]
+fn a_blocked_queue_is_reported_while_share_partitions_are_at_their_memory_limit() {
+    let broker = RunningBroker::start(&[
+        "--set",
+        SETTINGS[0],
+        "--set=shards=1",
+        "--set=memory=128MiB",
+        "--set=socket_request_max_bytes=4194304",
+    ]);
+    let case = Case::new(&[&broker], "jobs");
+    case.run("config set group NAME errors.deadletterqueue.topic.name=dlq.jobs");
+    case.run("group reset NAME --share --topic NAME --to-earliest --execute");
+    case.run("consume NAME --share NAME --reject --count 1");
+    wait_until(|| case.run("group describe NAME").contains("topic dlq.jobs does not exist"));
+
+    // The memory suffices for about 1,000 share partitions.
+    case.run("topic create wide --partitions 100");
+    let topic_id =
+        protocol::parse_uuid_text(json(&broker, "topic describe wide")["id"].as_str().unwrap()).unwrap();
+    let sessions = Vec::from_iter((0..11).map(|index| {
+        let group = format!("g{index}");
+        case.run(&format!("group reset {group} --share --topic wide --to-earliest --execute"));
+        let partitions =
+            (0..100).map(|partition_index| FetchPartition { partition_index, ..Default::default() });
+        let request = ShareFetchRequest {
+            group_id: Some(group.into()),
+            member_id: Some("member".into()),
+            max_records: 1,
+            topics: vec![FetchTopic { topic_id, partitions: partitions.collect(), ..Default::default() }],
+            ..Default::default()
+        };
+        let mut client = Client::new(&broker);
+        assert_eq!(client.call(&request, 2, |response| response.error_code), 0);
+        client
+    }));
+    wait_until(|| case.run("group describe NAME").contains("memory limit"));
+    let error = try_brokerctl(&broker, "cluster --check", "").unwrap_err();
+    assert!(error.1.contains("group 'jobs' cannot write the dead letters"), "{error:?}");
+
+    drop(sessions);
+    case.run("topic create dlq.jobs --config errors.deadletterqueue.group.enable=true");
+    wait_until(|| try_brokerctl(&broker, "cluster --check", "").is_ok());
+    wait_until(|| case.run("consume dlq.jobs").lines().count() == 1);
 }
 
 #[test]

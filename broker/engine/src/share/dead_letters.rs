@@ -50,6 +50,7 @@ pub(super) async fn run<H: ShareHost>(host: Rc<H>, hosted: Rc<HostedSharePartiti
             Ok(Progress::Archived) => {
                 (backoff, is_overdue) = (RETRY_BACKOFF_MIN, false);
                 hosted.dead_letter_failure.take();
+                host.share_partitions().end_deferral(&hosted.group, hosted.log.id());
                 continue;
             }
             Ok(Progress::OpenTransaction) => None,

@@ -176,10 +176,7 @@ async fn resume_local<H: ShareHost>(
     id: TopicIdPartition,
 ) -> Result<(), ErrorCode> {
     let partition = led_partition(host, id)?;
-    host.call(partition.owner, move |host| {
-        std::future::ready(table::open(host, &group, partition, None).map(drop))
-    })
-    .await
+    host.call(partition.owner, move |host| std::future::ready(table::resume(host, &group, partition))).await
 }
 
 fn led_partition(host: &Rc<impl ShareHost>, id: TopicIdPartition) -> Result<LeaderPartition, ErrorCode> {

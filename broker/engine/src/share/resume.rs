@@ -21,6 +21,7 @@ pub async fn run<H: ShareHost>(host: Rc<H>) {
             // The next round retries.
             let _ = peers::resume(&host, group, id).await;
         }
+        host.share_partitions().expire_deferrals(host.now_ms());
         host.sleep(INTERVAL).await;
     }
 }

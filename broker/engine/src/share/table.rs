@@ -9,8 +9,8 @@ use broker_runtime::budget::Budget;
 use broker_runtime::metrics::{Counter, Samples};
 use coord::share::Event;
 use protocol::ErrorCode;
-use storage::TopicIdPartition;
 use storage::disk::Disk;
+use storage::{MonotonicMs, TopicIdPartition};
 
 use super::hosted_partition::HostedSharePartition;
 use super::{ShareHost, tasks};
@@ -22,10 +22,16 @@ const LOGGER: &str = "broker::share";
 const MEMORY_DIVISOR: u64 = 16;
 /// Dead letters in flight may use `1 / DEAD_LETTER_MEMORY_DIVISOR` of a shard's memory.
 const DEAD_LETTER_MEMORY_DIVISOR: u64 = 64;
+/// How long a share partition counts as deferred after its coordinator last asked for it.
+const DEFERRAL_MS: i64 = 10_000;
+const DEFERRAL_CAUSE: &str =
+    "the leader's share partitions have reached their memory limit; raise the memory setting";
 
+/// The topic name of a deferred share partition, and the time of its last deferral.
+type Deferral = (String, MonotonicMs);
 type GroupPartitions<D> = BTreeMap<TopicIdPartition, Rc<HostedSharePartition<D>>>;
 
-/// A share partition whose dead letters keep failing.
+/// A share partition whose dead letters cannot be written.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct BlockedPartition {
     pub group: Arc<str>,
@@ -37,6 +43,8 @@ pub struct BlockedPartition {
 /// The share partitions that a shard has loaded.
 pub struct HostedSharePartitions<D: Disk> {
     groups: RefCell<BTreeMap<Arc<str>, GroupPartitions<D>>>,
+    /// The share partitions whose dead letters wait for memory.
+    deferred: RefCell<BTreeMap<(Arc<str>, TopicIdPartition), Deferral>>,
     pub(super) bytes: Cell<usize>,
     bytes_max: usize,
     /// The memory for dead letters in flight. Separate from the request budget, so that a slow dead-letter
@@ -52,6 +60,7 @@ impl<D: Disk> HostedSharePartitions<D> {
     pub fn new(shard_memory_bytes: u64) -> Self {
         HostedSharePartitions {
             groups: RefCell::default(),
+            deferred: RefCell::default(),
             bytes: Cell::new(0),
             bytes_max: (shard_memory_bytes / MEMORY_DIVISOR) as usize,
             dead_letter_budget: Budget::new(shard_memory_bytes / DEAD_LETTER_MEMORY_DIVISOR),
@@ -88,7 +97,21 @@ impl<D: Disk> HostedSharePartitions<D> {
         }
     }
 
-    /// Returns the share partitions whose dead letters keep failing.
+    /// Records that a share partition with pending dead letters cannot be loaded, or stay loaded.
+    pub(super) fn defer(&self, group: &Arc<str>, id: TopicIdPartition, topic: &str, now: MonotonicMs) {
+        self.deferred.borrow_mut().insert((Arc::clone(group), id), (topic.to_owned(), now));
+    }
+
+    pub(super) fn end_deferral(&self, group: &Arc<str>, id: TopicIdPartition) {
+        self.deferred.borrow_mut().remove(&(Arc::clone(group), id));
+    }
+
+    /// Forgets the deferrals that are no longer repeated, for example after an offset reset or a leader change.
+    pub(super) fn expire_deferrals(&self, now: MonotonicMs) {
+        self.deferred.borrow_mut().retain(|_, (_, deferred_at)| now - *deferred_at < DEFERRAL_MS);
+    }
+
+    /// Returns the share partitions whose dead letters keep failing, or wait for memory.
     pub fn blocked(&self) -> Vec<BlockedPartition> {
         let groups = self.groups.borrow();
         let blocked = groups.values().flat_map(BTreeMap::values).filter_map(|hosted| {
@@ -99,7 +122,18 @@ impl<D: Disk> HostedSharePartitions<D> {
                 partition: hosted.log.id().partition.0,
             })
         });
-        blocked.collect()
+        let deferred = self.deferred.borrow();
+        let deferred = deferred.iter().filter_map(|((group, id), (topic, _))| {
+            let has_failed =
+                self.get(group, id).is_some_and(|hosted| hosted.dead_letter_failure.borrow().is_some());
+            (!has_failed).then(|| BlockedPartition {
+                cause: DEFERRAL_CAUSE.to_owned(),
+                group: Arc::clone(group),
+                topic: topic.clone(),
+                partition: id.partition.0,
+            })
+        });
+        blocked.chain(deferred).collect()
     }
 
     /// Adds this shard's metrics.
@@ -164,8 +198,25 @@ pub(super) fn attach<H: ShareHost>(
     hosted.load_error.get().map_or(Ok(hosted), Err)
 }
 
+/// Loads a share partition that has pending dead letters, or reports it as blocked if there is no memory.
+pub(super) fn resume<H: ShareHost>(
+    host: &Rc<H>,
+    group: &Arc<str>,
+    partition: LeaderPartition,
+) -> Result<(), ErrorCode> {
+    let (share_partitions, id) = (host.share_partitions(), partition.id);
+    let opened = open(host, group, partition, None);
+    if opened.is_err()
+        && share_partitions.is_full()
+        && let Some(log) = host.store().partition(&id)
+    {
+        share_partitions.defer(group, id, log.topic(), host.now_ms());
+    }
+    opened.map(drop)
+}
+
 /// Returns a share partition. Creates it and starts loading it if necessary.
-pub(super) fn open<H: ShareHost>(
+fn open<H: ShareHost>(
     host: &Rc<H>,
     group: &Arc<str>,
     partition: LeaderPartition,

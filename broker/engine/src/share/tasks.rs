@@ -11,7 +11,7 @@ use coord::planted::PlantedBug;
 use coord::share::SharePartition;
 use futures::FutureExt;
 use protocol::ErrorCode;
-use storage::LeaderEpoch;
+use storage::{LeaderEpoch, ReadError};
 
 use super::hosted_partition::HostedSharePartition;
 use super::{ShareHost, dead_letters, peers};
@@ -81,7 +81,10 @@ async fn load<H: ShareHost>(
     hosted: &HostedSharePartition<H::Disk>,
 ) -> Result<ShareState, ErrorCode> {
     let (log, config) = (&hosted.log, hosted.config(&**host));
-    log.check_readable().map_err(|_| ErrorCode::KAFKA_STORAGE_ERROR)?;
+    log.check_readable().map_err(|error| match error {
+        ReadError::Loading => ErrorCode::LEADER_NOT_AVAILABLE,
+        _ => ErrorCode::KAFKA_STORAGE_ERROR,
+    })?;
     let end = hosted.readable_end(&config);
     let start = match config.offset_reset {
         OffsetReset::Earliest => log.exact_log_start_offset().map_err(|_| ErrorCode::LEADER_NOT_AVAILABLE)?.0,
@@ -162,6 +165,9 @@ async fn run_timers<H: ShareHost>(host: Rc<H>, hosted: Rc<HostedSharePartition<H
                 && (core.in_flight() == 0 || host.share_partitions().is_full())
         });
         if is_unused == Some(true) {
+            if hosted.inspect(|core| core.dead_letters().next().is_some()) == Some(true) {
+                host.share_partitions().defer(&hosted.group, hosted.log.id(), hosted.log.topic(), now);
+            }
             return hosted.close(&*host);
         }
         // Clear the signal that the update above has raised.
