@@ -32,11 +32,13 @@ use protocol::sasl::scram::{ClientFirst, ITERATIONS_MIN, Mechanism as ScramMecha
 use protocol::sasl::{bearer, is_same_secret, plain};
 use storage::clock::MonotonicMs;
 
-use super::{group_acls, kerberos, passwords, tokens};
+use super::{kerberos, passwords, tokens};
 use crate::net::Connection;
 use crate::security::Session;
 use crate::security::login::{MechanismState, PresentedToken, SaslExchange};
 use crate::shard::Shard;
+
+const LOGGER: &str = "broker::security::authorize";
 
 /// Why `bootstrap_users_file` is unusable.
 #[derive(Debug, thiserror::Error)]
@@ -286,7 +288,9 @@ pub async fn step(
             let token = exchange.token.as_ref();
             // A delegation token has no groups, so its holder would escape their DENY entries. That includes
             // the groups that the user joins later.
-            let may_have_groups = mechanism == bearer::NAME && group_acls::are_in_use(shard);
+            let may_have_groups = mechanism == bearer::NAME
+                && (shard.config().sasl_oauthbearer_groups_claim_name.is_some()
+                    || shard.image().security().acls.has_group_principal());
             let identity = Identity {
                 principal: token
                     .map_or_else(|| Principal::user(&user).with_groups(groups), |token| token.owner.clone()),
@@ -403,8 +407,14 @@ pub(super) fn bearer_login(
             }))
         });
     let has_groups_claim = shard.config().sasl_oauthbearer_groups_claim_name.is_some();
+    let has_group_acls = shard.image().security().acls.has_group_principal();
     async move {
         let bearer = task?.await?;
+        if has_group_acls && !has_groups_claim {
+            broker_log::warn!(
+                "this node applies every Group: DENY to all OAuth clients, and no Group: ALLOW; set sasl.oauthbearer.groups.claim.name"
+            );
+        }
         Ok(if has_groups_claim {
             bearer
         } else {

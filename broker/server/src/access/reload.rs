@@ -57,7 +57,6 @@ impl WatchedFiles {
 /// Reloads the listeners' files and the JWKS file when they change, until the broker stops. `loaded` holds
 /// the result of [`load`] for each listener at startup. Runs on shard 0.
 pub async fn reload_on_change(shard: Rc<Shard>, loaded: Vec<Option<ListenerTls>>) {
-    runtime::spawn(super::group_acls::warn_if_claim_is_missing(Rc::clone(&shard)));
     let listeners = all_listeners(shard.config()).into_iter().zip(loaded).zip(0..);
     let listeners =
         listeners.filter_map(|((listener, tls), id)| Some((ListenerId(id), listener, tls?.fingerprint)));

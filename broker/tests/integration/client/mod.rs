@@ -17,7 +17,11 @@ pub(crate) struct Client {
 
 impl Client {
     pub(crate) fn new(broker: &RunningBroker) -> Client {
-        let stream = TcpStream::connect(broker.kafka).expect("the broker listens");
+        Client::connect(broker.kafka)
+    }
+
+    pub(crate) fn connect(address: std::net::SocketAddr) -> Client {
+        let stream = TcpStream::connect(address).expect("the broker listens");
         stream.set_read_timeout(Some(DEADLINE)).expect("a valid timeout");
         Client { stream, correlation_id: 0 }
     }

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use super::acl::{AclBinding, AclFilter, PatternType, ResourceType, WILDCARD};
+use super::principal::GROUP_PREFIX;
 
 /// The entries of one type of resource.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -19,6 +20,8 @@ struct PatternIndex {
 pub struct Acls {
     by_type: BTreeMap<ResourceType, PatternIndex>,
     count: usize,
+    /// The number of entries with a `Group:` principal.
+    group_count: usize,
     revision: Revision,
 }
 
@@ -51,8 +54,10 @@ impl Acls {
             PatternType::Literal => &mut index.literal,
             PatternType::Prefixed => &mut index.prefixed,
         };
+        let names_group = entry.principal.starts_with(GROUP_PREFIX);
         let is_new = patterns.entry(entry.resource_name.clone()).or_default().insert(entry);
         self.count += usize::from(is_new);
+        self.group_count += usize::from(is_new && names_group);
         self.revision = Revision::next();
     }
 
@@ -72,6 +77,7 @@ impl Acls {
             self.by_type.remove(&entry.resource_type);
         }
         self.count -= usize::from(existed);
+        self.group_count -= usize::from(existed && entry.principal.starts_with(GROUP_PREFIX));
         self.revision = Revision::next();
         existed
     }
@@ -83,6 +89,11 @@ impl Acls {
     pub fn contains(&self, entry: &AclBinding) -> bool {
         self.for_pattern(entry.resource_type, entry.pattern_type, &entry.resource_name)
             .is_some_and(|entries| entries.contains(entry))
+    }
+
+    /// Whether an entry has a `Group:` principal.
+    pub fn has_group_principal(&self) -> bool {
+        self.group_count > 0
     }
 
     pub fn len(&self) -> usize {
@@ -160,6 +171,18 @@ mod tests {
         assert!(acls.contains(&entries[1]) && !acls.contains(&entries[0]));
         assert!(acls.remove(&entries[1]));
         assert_eq!(acls, Acls::default());
+    }
+
+    #[test]
+    fn group_principals_are_tracked_through_repeated_changes() {
+        let mut acls = Acls::default();
+        let user = entry("ALLOW READ TOPIC LITERAL t");
+        let [a, b] = ["Group:a", "Group:b"].map(|name| AclBinding { principal: name.into(), ..user.clone() });
+        acls.add(user);
+        assert!(!acls.has_group_principal());
+        [&a, &a, &b].into_iter().for_each(|entry| acls.add(entry.clone()));
+        assert!(acls.remove(&a) && !acls.remove(&a) && acls.has_group_principal());
+        assert!(acls.remove(&b) && !acls.has_group_principal());
     }
 
     #[test]

@@ -152,12 +152,24 @@ fn a_node_without_the_claim_warns_of_group_super_users_and_acls() {
     let settings = [
         "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer",
         "super_users=User:ANONYMOUS;Group:admins",
+        "listeners=PLAINTEXT://127.0.0.1:0,SASL_PLAINTEXT://127.0.0.1:0",
+        "sasl_plain_without_tls=true",
         &format!("sasl_oauthbearer_jwks_endpoint_url={}", keys.display()),
     ];
     let cluster = RunningCluster::start(1, &settings);
     assert!(cluster.log(1).contains("Group:admins in super.users matches no client"));
     let has_warned = || cluster.log(1).contains("applies every Group: DENY to all OAuth clients");
+    let log_in = || {
+        assert!(log_in(
+            &mut Client::connect(crate::security::sasl_address(cluster.node(1))),
+            &token("ann", json!({}))
+        ))
+    };
+    log_in();
     assert!(!has_warned());
     brokerctl(cluster.node(1), "acl add Group:guests --topic * -o all --deny", "");
-    wait_until(has_warned);
+    wait_until(|| {
+        log_in();
+        has_warned()
+    });
 }
