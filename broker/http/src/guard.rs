@@ -67,7 +67,7 @@ fn has_admin_token(admin: &Admin, request: &Request) -> bool {
 }
 
 fn operator(admin: &Admin, request: &Request, port: Port) -> Caller {
-    let mut caller = Caller { port, ..admin.node.clone() };
+    let mut caller = Caller { port, audited: Default::default(), ..admin.node.clone() };
     caller.session.client_address = request.peer.ip();
     caller
 }

@@ -48,13 +48,20 @@ pub(crate) async fn handle(admin: &Admin, request: &mut Request) -> Reply {
         ["registry", rest @ ..] => registry::is_change(&request.method, rest),
         _ => request.method != Method::GET,
     };
+    let is_administrative = is_change && !matches!(path[..], ["topics", _, "records"]);
     if is_change && let Err(rejection) = guard::check_change(admin, request) {
+        if is_administrative {
+            caller.record_rejection(request, rejection.status);
+        }
         return rejection.into();
     }
     let log = is_change.then(|| caller.log_change(request));
     let handler = authorize_and_route(Operator { admin, caller: &caller }, request, &path)
         .map(|outcome| outcome.unwrap_or_else(Reply::from));
     let reply = admin.throttles.run(&caller, handler.boxed_local()).await;
+    if is_administrative && reply.response.status >= 400 {
+        caller.record_rejection(request, reply.response.status);
+    }
     if let Some(log) = log {
         log.finish(&reply.response);
     }
@@ -67,12 +74,7 @@ async fn authorize_and_route(
     path: &[&str],
 ) -> Result<Reply, Response> {
     confirm_access(operator, request).await?;
-    permissions::check(operator.caller, request, path).inspect_err(|rejection| {
-        let is_administrative = request.method != Method::GET && !matches!(path, ["topics", _, "records"]);
-        if rejection.status == 403 && is_administrative {
-            operator.caller.record_denial(request);
-        }
-    })?;
+    permissions::check(operator.caller, request, path)?;
     match path {
         ["registry", rest @ ..] => {
             registry::boxed_route(operator.admin, operator.caller, request, rest).await

@@ -14,6 +14,8 @@ use crate::http::{AuditNotes, Request, Response};
 
 /// The nonstandard status that nginx logs for a client disconnect.
 const CLIENT_DISCONNECTED: u16 = 499;
+/// The query parameters that name a resource.
+const RESOURCE_PARAMETERS: [&str; 3] = ["name", "id", "path"];
 
 /// Logs a change when it is dropped, which also happens if the client disconnects.
 pub struct ChangeLog<'a> {
@@ -67,14 +69,30 @@ impl Caller {
 
     /// Begins the audit record of a change that does not pass through a Kafka handler.
     pub fn begin_change(&self, operation: &'static str, change: Change) -> Pending {
+        self.mark_audited();
         Pending::new(Actor::new(&self.session, self.port.client_id()), operation, vec![change])
     }
 
-    /// Records a change request that the HTTP layer has denied itself.
-    pub fn record_denial(&self, request: &Request) {
-        let new = json!({ "method": request.method.as_str() });
+    /// Notes that the request has an audit record, or that a Kafka handler will write one.
+    pub(crate) fn mark_audited(&self) {
+        self.audited.get_or_init(|| ());
+    }
+
+    /// Records a change request that was rejected with `status` before it got a record, as by a permission
+    /// check or a lookup of its resource.
+    pub fn record_rejection(&self, request: &Request, status: u16) {
+        if self.audited.get().is_some() {
+            return;
+        }
+        let mut new = json!({ "method": request.method.as_str() });
+        for parameter in RESOURCE_PARAMETERS {
+            if let Some(value) = request.query.get(parameter) {
+                new[parameter] = value.into();
+            }
+        }
         let change = Change::new("http-path", &format!("/{}", request.path.join("/")), &Value::Null, &new);
-        self.begin_change("HttpRequest", change).finish(&Outcome::Denied("403".to_owned()));
+        let outcome = if status == 403 { Outcome::Denied } else { Outcome::Failed };
+        self.begin_change("HttpRequest", change).finish(&outcome(status.to_string()));
     }
 
     /// Logs a version that is about to be added to a subject.

@@ -1,6 +1,6 @@
 //! An authenticated client and its permissions.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use broker_server::access::http::Policy;
 use broker_server::security::Session;
@@ -57,6 +57,8 @@ pub struct Caller {
     pub(crate) port: Port,
     /// `None` for the node itself and for the operator, who has the node's permissions.
     pub policy: Option<Arc<Policy>>,
+    /// Set once the request has reached code that writes its audit record.
+    pub(crate) audited: OnceLock<()>,
 }
 
 impl Caller {

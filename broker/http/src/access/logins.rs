@@ -149,6 +149,7 @@ impl Logins {
             session: policy.session(principal, request.peer.ip()),
             port,
             policy: Some(policy),
+            audited: Default::default(),
         })
     }
 

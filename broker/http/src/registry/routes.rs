@@ -49,7 +49,7 @@ pub(crate) async fn route(
 ) -> Result<Reply, Response> {
     let outcome = handle(admin, caller, request, path).await;
     if outcome.as_ref().is_err_and(|response| response.status == 403) && is_change(&request.method, path) {
-        caller.record_denial(request);
+        caller.record_rejection(request, 403);
     }
     outcome
 }

@@ -63,6 +63,7 @@ async fn handle_call(admin: &Admin, call: RegistryCall) -> Result<Response, Resp
         session: (*call.session).clone(),
         port: Port::Registry,
         policy: Some(admin.logins.policy().await),
+        audited: Default::default(),
     };
     let response = handle_as(admin, &caller, &mut request).await.collect().await?;
     Ok(Response { body: account::finish_step(response.body)?, ..response })

@@ -76,6 +76,7 @@ impl Admin {
                 session,
                 port: Port::Admin,
                 policy: None,
+                audited: Default::default(),
             },
             responses: Default::default(),
             invalid_batches: AtomicU64::new(0),

@@ -4,7 +4,8 @@
 //! - `sink`: writes records to the logger, and queues them for the topic;
 //! - `topic`: creates `__audit_log` and appends the queue to it.
 //!
-//! The node that receives a change from its client records it, so forwarding adds no second record.
+//! The node that receives a change from its client records it, so forwarding adds no second record. The
+//! HTTP layer counts as a client of the node that it addresses, unless that node has no audit log.
 
 mod limits;
 mod record;

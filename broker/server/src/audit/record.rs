@@ -85,15 +85,9 @@ impl Change {
         self.old = encode(old);
     }
 
-    /// Replaces the new value. If both are objects, other fields are kept.
+    /// Replaces the new value.
     pub fn set_new(&mut self, new: &Value) {
-        self.new = match (serde_json::from_str(&self.new), new) {
-            (Ok(Value::Object(mut fields)), Value::Object(chosen)) => {
-                fields.extend(chosen.clone());
-                encode(&fields.into())
-            }
-            _ => encode(new),
-        };
+        self.new = encode(new);
     }
 }
 

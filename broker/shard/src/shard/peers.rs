@@ -13,6 +13,7 @@
 //! | 3 | a client instance id, or nothing | JSON: see [`crate::client_metrics::Collector::report`] |
 //! | 4 | as 0, followed by a user's [`Session`] | as 0 |
 //! | 5 | as 4, with an operator's address and listener | as 0 |
+//! | 6 | as 4, for an administrative change | as 0 |
 //!
 //! Status 0 is success. With status 1, the content is a UTF-8 error message.
 
@@ -41,6 +42,8 @@ pub const CLIENT_METRICS: u8 = 3;
 pub const USER_REQUEST: u8 = 4;
 /// A Kafka request of an operator. It has all permissions, and is audited.
 pub const OPERATOR_REQUEST: u8 = 5;
+/// An administrative change of a user. It is a separate kind because earlier releases would not audit it.
+pub const USER_CHANGE: u8 = 6;
 
 pub const STATUS_OK: u8 = 0;
 
@@ -84,18 +87,26 @@ pub fn forward_to_node<'a>(
     frame: Bytes,
 ) -> LocalBoxFuture<'a, Result<Vec<Bytes>, PeerError>> {
     Box::pin(async move {
-        if session.is_privileged && !session.is_node() {
-            let request = Session { is_privileged: false, ..session.clone() }.append_to(&frame);
-            match send_request(shard, node, OPERATOR_REQUEST, &request).await {
-                // Releases up to 0.3.0 have no audit log, and serve an operator like a node.
-                Err(error @ PeerError::Rejected(_)) if error.suggests_older_release() => {}
-                response => return Ok(vec![response?]),
-            }
-        }
         let kind = if session.is_privileged { KAFKA_REQUEST } else { USER_REQUEST };
         let response = send_request(shard, node, kind, &session.append_to(&frame)).await?;
         Ok(vec![response])
     })
+}
+
+/// Forwards a client's Kafka request to `node`, which audits it. Returns `None` if the node has not run the
+/// request because it has no audit log, as in releases up to 0.3.0.
+pub async fn forward_audited(
+    shard: &Rc<Shard>,
+    node: BrokerId,
+    session: &Session,
+    frame: &Bytes,
+) -> Result<Option<Bytes>, PeerError> {
+    let kind = if session.is_privileged { OPERATOR_REQUEST } else { USER_CHANGE };
+    let request = Session { is_privileged: false, ..session.clone() }.append_to(frame);
+    match send_request(shard, node, kind, &request).await {
+        Err(error @ PeerError::Rejected(_)) if error.suggests_older_release() => Ok(None),
+        response => response.map(Some),
+    }
 }
 
 /// Fetches another node's recent metrics history.

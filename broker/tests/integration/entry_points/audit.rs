@@ -13,6 +13,7 @@ use crate::client::Client;
 use crate::harness::brokerctl::{brokerctl, try_brokerctl};
 use crate::harness::cluster::RunningCluster;
 use crate::harness::http::{TOKEN, delete, get, http, post};
+use crate::harness::service::Service;
 use crate::harness::{RunningBroker, metric_sum, wait_until};
 use crate::znodes::{self, ZOOKEEPER_FLAGS, with_error_code};
 
@@ -252,6 +253,53 @@ fn denied_requests_are_recorded_unless_they_name_no_partition_or_come_from_a_mem
     let groups = Vec::from_iter(records.iter().map(|record| &record["resource"]));
     assert_eq!(groups, ["first", "first", "second", "first", "second", "second"], "{records:?}");
     assert!(records.iter().all(|record| record["outcome"] == "denied"), "{records:?}");
+}
+
+#[test]
+fn a_console_change_that_fails_early_or_late_has_one_record() {
+    let broker = start(&[]);
+    brokerctl(&broker, "topic create t --partitions 1", "");
+    let hanging = json!({ "topic": "t", "partition": 0, "start_offset": 0 });
+    assert_eq!(delete(&broker, "/v1/user?name=bob&other=secret"), 404);
+    assert_eq!(post(&broker, "/v1/transaction/abort?id=x", &json!({})).0, 404);
+    assert_eq!(post(&broker, "/v1/transactions/hanging/abort", &hanging).0, 404);
+    assert_eq!(post(&broker, "/v1/users", &json!({ "name": "bob", "password": "" })).0, 400);
+    assert_eq!(delete(&broker, "/v1/topics/absent"), 404);
+    assert_eq!(post(&broker, "/v1/topics/absent/records", &json!({ "value": "v" })).0, 404);
+    let early = |path: &str, new: Value| json!(["HttpRequest", path, null, new, "failed"]);
+    assert_eq!(
+        changes(&broker)[1..],
+        [
+            early("/v1/user", json!({ "method": "DELETE", "name": "bob" })),
+            early("/v1/transaction/abort", json!({ "method": "POST", "id": "x" })),
+            early("/v1/transactions/hanging/abort", json!({ "method": "POST" })),
+            early("/v1/users", json!({ "method": "POST" })),
+            json!(["DeleteTopics", "absent", null, null, "failed"]),
+        ]
+    );
+}
+
+#[test]
+fn a_change_in_a_read_only_console_is_recorded_as_denied() {
+    let broker = start(&["--set=console=read-only"]);
+    assert_eq!(delete(&broker, "/v1/topics/t"), 403);
+    let new = json!({ "method": "DELETE" });
+    assert_eq!(changes(&broker), [json!(["HttpRequest", "/v1/topics/t", null, new, "denied"])]);
+}
+
+#[test]
+fn a_denied_deletion_of_a_user_in_the_console_has_one_record() {
+    let broker = start(&[
+        "--set=listeners=SASL_PLAINTEXT://127.0.0.1:0",
+        r#"--set=bootstrap_users=user_alice="password" user_bob="password""#,
+        "--set=authorizer_class_name=org.apache.kafka.metadata.authorizer.StandardAuthorizer",
+    ]);
+    let alice = Service::new(&broker, "admin").as_user("alice", "password");
+    assert_eq!(alice.send("DELETE /v1/user?name=bob").0, 403);
+    let broker = RunningBroker::start_in(broker.terminate_keeping_data().1, &["--set", ENABLE_TOPIC]);
+    let new = json!({ "method": "DELETE", "name": "bob" });
+    assert_eq!(changes(&broker), [json!(["HttpRequest", "/v1/user", null, new, "denied"])]);
+    assert_eq!(read(&broker)[0]["principal"], "User:alice");
 }
 
 #[test]

@@ -2,6 +2,7 @@
 
 use protocol::frame::{decode_response, encode_request};
 use protocol::messages::*;
+use protocol::sasl::plain;
 use serde_json::{Value, json};
 
 use super::audit::{ENABLE_TOPIC, changes, read, start};
@@ -172,6 +173,88 @@ fn removing_another_clients_member_is_recorded_and_leaving_is_not() {
         Vec::from_iter(found),
         ["classic", "share", "consumer"].map(|group| json!([group, "consumer-2"]))
     );
+}
+
+#[test]
+fn removing_a_member_with_its_host_and_client_id_is_recorded_for_another_principal() {
+    let broker = start(&[
+        "--set=listeners=SASL_PLAINTEXT://127.0.0.1:0",
+        r#"--set=bootstrap_users=user_alice="password" user_bob="password""#,
+        "--set=sasl_enabled_mechanisms=PLAIN",
+        "--set=sasl.plain.without.tls=true",
+        "--set=super_users=User:alice;User:bob",
+        "--set=group_initial_rebalance_delay_ms=0",
+        "--set=offsets_topic_num_partitions=1",
+    ]);
+    let log_in = |user| {
+        let mut connection = Client::new(&broker);
+        connection.call(&SaslHandshakeRequest { mechanism: plain::NAME.into() }, 1, |_| ());
+        let auth_bytes = plain::Login::message(user, "password").into();
+        let login = SaslAuthenticateRequest { auth_bytes, ..Default::default() };
+        assert_eq!(connection.call(&login, 1, |response| response.error_code), 0);
+        connection
+    };
+    let mut alice = log_in("alice");
+    let find = FindCoordinatorRequest { key: "classic".into(), ..Default::default() };
+    wait_until(|| alice.call(&find, 3, |response| response.error_code) == 0);
+    for user in ["alice", "bob"] {
+        let mut remover = log_in(user);
+        let mut join = JoinGroupRequest {
+            group_id: "classic".into(),
+            session_timeout_ms: 30_000,
+            rebalance_timeout_ms: 30_000,
+            protocol_type: "test".into(),
+            protocols: vec![join_group::JoinGroupRequestProtocol { name: "p".into(), ..Default::default() }],
+            ..Default::default()
+        };
+        wait_until(|| {
+            join.member_id = alice.call(&join, 6, |response| response.member_id.to_string()).into();
+            !join.member_id.is_empty()
+        });
+        assert_eq!(alice.call(&join, 6, |response| response.error_code), 0);
+        let JoinGroupRequest { group_id, member_id, .. } = join;
+        // A heartbeat in the member's name does not make the member the remover's own.
+        let heartbeat = HeartbeatRequest {
+            group_id: group_id.clone(),
+            member_id: member_id.clone(),
+            ..Default::default()
+        };
+        remover.call(&heartbeat, 4, |_| ());
+        let leave = LeaveGroupRequest { group_id, member_id, ..Default::default() };
+        assert_eq!(remover.call(&leave, 2, |response| response.error_code), 0);
+
+        let mut heartbeat = ShareGroupHeartbeatRequest {
+            group_id: "share".into(),
+            member_id: user.into(),
+            subscribed_topic_names: Some(vec!["t".into()]),
+            ..Default::default()
+        };
+        assert_eq!(alice.call(&heartbeat, 1, |response| response.error_code), 0);
+        heartbeat.member_epoch = -1;
+        assert_eq!(remover.call(&heartbeat, 1, |response| response.error_code), 0);
+    }
+    drop(alice);
+    let records = read(&restart(broker));
+    let found = Vec::from_iter(records.iter().map(|record| json!([record["resource"], record["principal"]])));
+    assert_eq!(found, ["classic", "share"].map(|group| json!([group, "User:bob"])));
+}
+
+#[test]
+fn a_purge_that_fails_for_a_later_topic_does_not_hide_that_topics_first_purge() {
+    let broker = start(&[]);
+    let mut connection = Client::new(&broker);
+    let mut request = DeleteRecordsRequest { topics: vec![Default::default(); 2], ..Default::default() };
+    for (topic, name) in request.topics.iter_mut().zip(["a-repartition", "b-repartition"]) {
+        topic.name = name.into();
+        topic.partitions.push(Default::default());
+    }
+    for name in ["a-repartition", "b-repartition"] {
+        brokerctl(&broker, &format!("topic create {name} --partitions 1"), "");
+        call((&mut connection, "app-admin"), &request, 2, |_| ());
+    }
+    call((&mut connection, "app-admin"), &request, 2, |_| ());
+    let outcomes = records_of(&broker, "DeleteRecords").into_iter().map(|record| record["outcome"].clone());
+    assert_eq!(Vec::from_iter(outcomes), ["success", "failed", "success", "success"]);
 }
 
 #[test]

@@ -14,7 +14,7 @@ use protocol::{ApiKey, DecodeError, ErrorCode, messages};
 use serde_json::{Value, json};
 
 use super::groups::{GROUP, limited};
-use super::{Described, Description, Finding, ResponseReader, describer};
+use super::{Described, Description, Finding, ResponseReader, describer, members};
 use crate::api::call::Call;
 use crate::api::coordinate::{inspect, java_address};
 use crate::audit::{Change, clip};
@@ -28,6 +28,8 @@ static HASHER: LazyLock<RandomState> = LazyLock::new(RandomState::new);
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Scope {
     Never,
+    /// Never, but it shows which principal a group member has.
+    Membership,
     /// If it moves an offset backward.
     IfRewinding,
     /// If a [`Finding`] is disruptive.
@@ -40,7 +42,7 @@ pub(super) enum Scope {
 pub(super) fn scope(call: &Call) -> Scope {
     match call.key {
         ApiKey::OffsetCommit => match group_of_non_member(call) {
-            Some(group) if is_first_success(call, &group) || is_from_admin_tool(call) => Scope::Always,
+            Some(group) if !has_succeeded_before(call, &group) || is_from_admin_tool(call) => Scope::Always,
             Some(_) => Scope::IfRewinding,
             None => Scope::Never,
         },
@@ -48,9 +50,10 @@ pub(super) fn scope(call: &Call) -> Scope {
         ApiKey::ConsumerGroupHeartbeat | ApiKey::ShareGroupHeartbeat | ApiKey::StreamsGroupHeartbeat => {
             match heartbeat_member(call) {
                 Ok((_, _, ..0)) => Scope::IfDisruptive,
-                _ => Scope::Never,
+                _ => Scope::Membership,
             }
         }
+        ApiKey::JoinGroup | ApiKey::SyncGroup | ApiKey::Heartbeat => Scope::Membership,
         ApiKey::LeaveGroup | ApiKey::InitProducerId if !is_from_admin_tool(call) => Scope::IfDisruptive,
         ApiKey::DeleteRecords if is_repeated_purge(call) => Scope::Never,
         key if describer(key).is_some() => Scope::Always,
@@ -80,7 +83,7 @@ fn txn_commit_generation(call: &Call) -> Option<i32> {
 
 /// The first fields of the heartbeats of KIP-848 and its successors: the group, the member id, and the member
 /// epoch, which is negative if the member leaves.
-fn heartbeat_member(call: &Call) -> Result<(Cow<'_, str>, Cow<'_, str>, i32), DecodeError> {
+pub(super) fn heartbeat_member(call: &Call) -> Result<(Cow<'_, str>, Cow<'_, str>, i32), DecodeError> {
     let mut body = call.decoder();
     Ok((body.string(true)?, body.string(true)?, body.int32()?))
 }
@@ -89,13 +92,14 @@ fn resource_hash(call: &Call, resource: &str) -> u64 {
     HASHER.hash_one((call.key.name(), resource))
 }
 
-/// Whether no request of this type has succeeded on the connection for the group or topic.
-fn is_first_success(call: &Call, resource: &str) -> bool {
+/// Whether a request of this type has succeeded on the connection for the group or topic. True without a
+/// connection, where no request counts as the first.
+fn has_succeeded_before(call: &Call, resource: &str) -> bool {
     let connection = call.connection.as_ref();
-    connection.is_some_and(|open| !open.audited_resources.borrow().contains(&resource_hash(call, resource)))
+    connection.is_none_or(|open| open.audited_resources.borrow().contains(&resource_hash(call, resource)))
 }
 
-/// Remembers the resources for [`is_first_success`] if the request succeeds.
+/// Remembers the resources for [`has_succeeded_before`] if the request succeeds.
 pub(super) fn remember_on_success<'a>(
     call: &Call,
     resources: impl Iterator<Item = &'a str>,
@@ -126,7 +130,7 @@ fn is_repeated_purge(call: &Call) -> bool {
                 && !topic.partitions.is_empty()
                 && call.is_authorized(Operation::Delete, ResourceType::Topic, &topic.name)
         });
-    is_purge && !request.topics.iter().any(|topic| is_first_success(call, &topic.name))
+    is_purge && request.topics.iter().all(|topic| has_succeeded_before(call, &topic.name))
 }
 
 pub(super) fn remove_members(call: &Call, _: &MetadataImage) -> Described {
@@ -151,8 +155,8 @@ pub(super) fn leave_by_heartbeat(call: &Call, _: &MetadataImage) -> Described {
     describe_removal(call, &group, vec![(&member_id, None)], read)
 }
 
-/// A removal is disruptive if it names a member with another host or client id, or only an instance id.
-/// `members` has member ids and instance ids.
+/// A removal is disruptive if it names a member with another principal, host or client id, or only an
+/// instance id. `members` has member ids and instance ids.
 fn describe_removal(
     call: &Call,
     group: &str,
@@ -163,14 +167,20 @@ fn describe_removal(
     let old = json!({ "members": names.map(clip).collect::<Value>() });
     let changes = vec![Change::new(GROUP, group, &old, &Value::Null)];
     let is_by_instance = members.iter().any(|(id, instance)| id.is_empty() && instance.is_some());
-    let ids: Vec<String> = members.iter().map(|(id, _)| (*id).to_owned()).collect();
+    let ids: Vec<(String, bool)> = members
+        .iter()
+        .map(|(id, _)| ((*id).to_owned(), members::has_principal_of(call, group, id)))
+        .collect();
     let (host, client_id) = (java_address(call.client_address()), call.client_id().into_owned());
     let probe = inspect(call, group, move |coordinator: &GroupCoordinator, group| {
         let group = coordinator.group(group);
-        let mut clients = ids.iter().filter_map(|id| group?.member_client(id));
-        Finding { old, is_disruptive: is_by_instance || clients.any(|client| client != (&host, &client_id)) }
+        let is_another = |(id, has_principal): &(String, bool)| {
+            let client = group.and_then(|group| group.member_client(id));
+            client.is_some_and(|client| !has_principal || client != (&host, &client_id))
+        };
+        Finding { old, is_disruptive: is_by_instance || ids.iter().any(is_another) }
     });
-    Ok(Some(Description { changes, read, probes: vec![probe], on_success: None }))
+    Ok(Some(Description { changes, read, probes: vec![probe], on_success: None, requested: None }))
 }
 
 /// For the hash of each recent transactional id, a hash of the client that last initialized it on this node.
@@ -211,5 +221,6 @@ pub(super) fn fence_producer(call: &Call, _: &MetadataImage) -> Described {
         read,
         probes: vec![probe],
         on_success: Some(Box::new(move || *producers().get_or_default(&key) = client)),
+        requested: None,
     }))
 }

@@ -5,7 +5,7 @@ use coord::types::BrokerId;
 use protocol::messages;
 use serde_json::{Value, json};
 
-use super::{Described, describe};
+use super::{Described, Description, ResponseReader, Results, describe};
 use crate::api::call::Call;
 use crate::audit::Change;
 
@@ -86,14 +86,23 @@ pub(super) fn rebuild_log(call: &Call, _: &MetadataImage) -> Described {
     describe([Change::new("topic", &request.topic, &Value::Null, &new)], read)
 }
 
-/// None if the request asks for the newest restore point.
+/// The latest time that the restore point may have. `i64::MAX` in a request means no limit, and is recorded as
+/// null.
 fn time_limit(time_ms: i64) -> Option<i64> {
     (time_ms != i64::MAX).then_some(time_ms)
 }
 
-/// The restore point that a response names, if any.
-fn restore_point(backup: i64, time_ms: i64) -> Option<Value> {
-    (backup != 0).then(|| json!({ "point": { "backup": format!("{backup:016x}"), "time_ms": time_ms } }))
+/// A restore with the options `new`, to which `read` adds the restore point.
+fn describe_restore(resource_type: &'static str, name: &str, new: Value, read: ResponseReader) -> Described {
+    let description = describe([Change::new(resource_type, name, &Value::Null, &new)], read)?;
+    Ok(description.map(|description| Description { requested: Some(new), ..description }))
+}
+
+/// Adds the restore point that a response names, if any, to the new value.
+fn add_restore_point(results: &mut Results, backup: i64, time_ms: i64) {
+    if let Some(new) = results.new.as_mut().filter(|_| backup != 0) {
+        new["point"] = json!({ "backup": format!("{backup:016x}"), "time_ms": time_ms });
+    }
 }
 
 /// Omits the URL, which may contain credentials, and must be the cluster's own anyway.
@@ -111,9 +120,9 @@ pub(super) fn restore(call: &Call, _: &MetadataImage) -> Described {
     });
     let read = reader!(RestoreClusterResponse, |response, results| {
         results.whole = Some(response.error_code);
-        results.new = restore_point(response.backup, response.time_ms);
+        add_restore_point(results, response.backup, response.time_ms);
     });
-    describe([Change::new("cluster", "", &Value::Null, &new)], read)
+    describe_restore("cluster", "", new, read)
 }
 
 pub(super) fn restore_topic(call: &Call, _: &MetadataImage) -> Described {
@@ -124,9 +133,9 @@ pub(super) fn restore_topic(call: &Call, _: &MetadataImage) -> Described {
     let new = json!({ "source": request.source, "cluster": request.cluster, "time_ms": time_limit(request.time_ms) });
     let read = reader!(RestoreTopicResponse, |response, results| {
         (results.whole, results.is_running) = (Some(response.error_code), response.is_running);
-        results.new = restore_point(response.backup, response.time_ms);
+        add_restore_point(results, response.backup, response.time_ms);
     });
-    describe([Change::new("topic", &request.name, &Value::Null, &new)], read)
+    describe_restore("topic", &request.name, new, read)
 }
 
 pub(super) fn clone_topic(call: &Call, _: &MetadataImage) -> Described {

@@ -12,12 +12,13 @@ use protocol::ApiKey;
 use tokio::sync::{Semaphore, SemaphorePermit, oneshot};
 
 use super::applications::{self, Scope};
-use super::{Description, Results, describer, groups};
+use super::{Description, Results, describer, groups, members};
 use crate::api::call::Call;
 use crate::audit::{self, Actor, Change, Limit, Outcome, Pending};
 use crate::net::DispatchOutcome;
 
 type Response = LocalBoxFuture<'static, DispatchOutcome>;
+type Handler = Box<dyn FnOnce(Call) -> Response>;
 
 /// The memory of the node's requests that may outlive their connections, with one permit per byte.
 static DETACHED_BYTES: Semaphore = Semaphore::const_new(64 << 20);
@@ -31,14 +32,28 @@ pub(in crate::api) fn execute(call: Call, handler: fn(Call) -> Response) -> Resp
     match applications::scope(&call) {
         Scope::Never => handler(call),
         _ if call.session.is_node() => handler(call),
+        Scope::Membership => {
+            members::remember_principal(&call);
+            handler(call)
+        }
         Scope::IfRewinding => observe_commit(call, handler),
-        scope => audit_request(call, handler, scope),
+        scope => audit_request(call, Box::new(handler), scope),
     }
 }
 
-fn audit_request(call: Call, handler: fn(Call) -> Response, scope: Scope) -> Response {
+/// Whether the request is recorded whatever its effect.
+pub(in crate::api) fn is_always_audited(call: &Call) -> bool {
+    !call.session.is_node() && applications::scope(call) == Scope::Always
+}
+
+/// Runs `handler`, and records the request.
+pub(in crate::api) fn audit(call: Call, handler: Handler) -> Response {
+    audit_request(call, handler, Scope::Always)
+}
+
+fn audit_request(call: Call, handler: Handler, scope: Scope) -> Response {
     let described = describer(call.key).map_or(Ok(None), |describe| describe(&call, &call.shard.image()));
-    let Description { changes, read, probes, on_success } = match described {
+    let Description { changes, read, probes, on_success, requested } = match described {
         Ok(Some(description)) => description,
         Ok(None) => return handler(call),
         Err(error) => return std::future::ready(DispatchOutcome::Close(error.to_string())).boxed_local(),
@@ -63,9 +78,10 @@ fn audit_request(call: Call, handler: fn(Call) -> Response, scope: Scope) -> Res
         if is_disruptive {
             pending.limit = pending.limit.and(Some(Limit::Disruption));
         }
-        let results = Results::read(read, &response, version);
-        let is_success =
-            pending.changes.first().is_some_and(|first| results.outcome(0, first) == Outcome::Success);
+        let results = Results::read(read, requested, &response, version);
+        let mut outcomes =
+            pending.changes.iter().enumerate().map(|(position, change)| results.outcome(position, change));
+        let is_success = outcomes.all(|outcome| outcome == Outcome::Success);
         if let Some(on_success) = on_success.filter(|_| is_success) {
             on_success();
         }
@@ -98,7 +114,8 @@ fn observe_commit(call: Call, handler: fn(Call) -> Response) -> Response {
     Box::pin(async move {
         let response = response.await;
         if let Ok(pending) = rewound.try_recv() {
-            Box::pin(finish(pending, Results::read(groups::commit_reader(key), &response, version))).await;
+            Box::pin(finish(pending, Results::read(groups::commit_reader(key), None, &response, version)))
+                .await;
         }
         response
     })

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use broker_shard::api::offsets::rewind::Rewind;
+use broker_shard::api::offsets::rewind::{self, Rewind};
 use coord::group::GroupCoordinator;
 use coord::metadata::MetadataImage;
 use coord::security::{Operation, ResourceType};
@@ -20,6 +20,13 @@ use crate::audit::{Change, clip};
 pub(super) const GROUP: &str = "group";
 
 type Offset<'a> = (&'a str, i32, Option<i64>);
+
+/// The error codes of all partitions of a response's topics.
+macro_rules! partition_codes {
+    ($topics:expr) => {
+        $topics.iter().flat_map(|topic| &topic.partitions).map(|row| row.error_code).collect()
+    };
+}
 
 /// Limits the offsets or members of a request, which take much more memory as JSON than on the wire.
 pub(super) fn limited<T>(rows: impl Iterator<Item = T>) -> Result<Vec<T>, FatalRequestError> {
@@ -42,13 +49,13 @@ fn describe_offsets(call: &Call, group: &str, offsets: &[Offset<'_>], read: Resp
     let offsets: Vec<_> =
         offsets.iter().map(|(topic, partition, new)| (format!("{topic:.249}"), *partition, *new)).collect();
     let probe = inspect(call, group, move |coordinator: &GroupCoordinator, group| {
-        let mut is_disruptive = false;
-        let old = by_partition(offsets.iter().map(|(topic, partition, new)| {
-            let old = coordinator.offsets().get(group, topic, *partition).map(|old| old.offset);
-            is_disruptive |= *new < old;
-            (&**topic, *partition, old)
+        let old = by_partition(offsets.iter().map(|(topic, partition, _)| {
+            (&**topic, *partition, coordinator.offsets().get(group, topic, *partition).map(|old| old.offset))
         }));
-        Finding { old, is_disruptive }
+        // A deletion counts as a rewind.
+        let commits =
+            offsets.iter().map(|(topic, partition, new)| (&**topic, *partition, new.unwrap_or(i64::MIN)));
+        Finding { old, is_disruptive: !rewind::find(coordinator, group, commits).is_empty() }
     });
     with_probes(describe([change], read), std::iter::once(probe))
 }
@@ -66,22 +73,12 @@ pub(super) fn rewind(rewind: &Rewind<'_>) -> Change {
 pub(super) fn commit_reader(key: ApiKey) -> ResponseReader {
     match key {
         ApiKey::TxnOffsetCommit => reader!(TxnOffsetCommitResponse, |response, results| {
-            results.only = response
-                .topics
-                .iter()
-                .flat_map(|topic| &topic.partitions)
-                .map(|row| row.error_code)
-                .collect();
+            results.only = partition_codes!(response.topics);
             // The offsets take effect if the transaction commits.
             results.is_running = results.only.contains(&0);
         }),
         _ => reader!(OffsetCommitResponse, |response, results| {
-            results.only = response
-                .topics
-                .iter()
-                .flat_map(|topic| &topic.partitions)
-                .map(|row| row.error_code)
-                .collect();
+            results.only = partition_codes!(response.topics);
         }),
     }
 }
@@ -133,8 +130,7 @@ pub(super) fn delete_offsets(call: &Call, _: &MetadataImage) -> Described {
         .flat_map(|topic| topic.partitions.iter().map(|row| (&*topic.name, row.partition_index, None)));
     let read = reader!(OffsetDeleteResponse, |response, results| {
         results.whole = Some(response.error_code);
-        results.only =
-            response.topics.iter().flat_map(|topic| &topic.partitions).map(|row| row.error_code).collect();
+        results.only = partition_codes!(response.topics);
     });
     describe_offsets(call, &request.group_id, &limited(offsets)?, read)
 }
@@ -182,8 +178,7 @@ pub(super) fn reset_share_offsets(call: &Call, _: &MetadataImage) -> Described {
     });
     let read = reader!(AlterShareGroupOffsetsResponse, |response, results| {
         results.whole = Some(response.error_code);
-        results.only =
-            response.responses.iter().flat_map(|topic| &topic.partitions).map(|row| row.error_code).collect();
+        results.only = partition_codes!(response.responses);
     });
     with_probes(describe([change], read), probe)
 }

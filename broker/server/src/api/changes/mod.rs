@@ -2,7 +2,8 @@
 //! from the image or a probe, the new value from the request, and the outcome from the response.
 //!
 //! - `topics`, `configs`, `security`, `groups` and `cluster` describe the requests of their subjects;
-//! - `applications` selects among the requests that applications send too; `execute` runs a request.
+//! - `applications` selects among the requests that applications send too; `members` knows the principals of
+//!   group members; `execute` runs a request.
 
 /// Decodes the response for `$read`, which stores its error codes in [`Results`].
 macro_rules! reader {
@@ -28,6 +29,7 @@ mod cluster;
 mod configs;
 mod execute;
 mod groups;
+mod members;
 mod security;
 mod topics;
 
@@ -42,7 +44,7 @@ use super::call::{Call, FatalRequestError};
 use crate::audit::{Change, Outcome, clip};
 use crate::net::DispatchOutcome;
 
-pub(super) use execute::execute;
+pub(super) use execute::{audit, execute, is_always_audited};
 
 /// The limit on the resources of one request. A larger one is refused rather than audited in part.
 const CHANGES_MAX: usize = 100_000;
@@ -60,7 +62,10 @@ struct Description {
     read: ResponseReader,
     /// One for each change, or none if the old values are in the image.
     probes: Vec<Probe>,
+    /// Runs if all changes succeed.
     on_success: Option<Box<dyn FnOnce()>>,
+    /// The requested value, if the response adds to it. `read` finds it in [`Results::new`].
+    requested: Option<Value>,
 }
 
 /// A query of the shard that owns a resource. It starts when it is created, and so precedes the request.
@@ -90,7 +95,7 @@ fn describe(changes: impl IntoIterator<Item = Change>, read: ResponseReader) -> 
             "the request changes more than {CHANGES_MAX} resources or {CHANGES_BYTES_MAX} bytes of values"
         ))
     })?;
-    Ok(Some(Description { changes, read, probes: Vec::new(), on_success: None }))
+    Ok(Some(Description { changes, read, probes: Vec::new(), on_success: None, requested: None }))
 }
 
 /// Adds the probes, which start only if the request is within the limits.
@@ -111,15 +116,20 @@ struct Results {
     by_position: Vec<i16>,
     /// The resources that the filter at a position has matched, with their error codes.
     matches: HashMap<usize, Vec<(Change, i16)>>,
-    /// The new value, if the broker chooses it.
+    /// The new value, if the broker chooses it or a part of it.
     new: Option<Value>,
     is_running: bool,
 }
 
 impl Results {
     /// Without a response, all outcomes are unknown.
-    fn read(read: ResponseReader, response: &DispatchOutcome, version: i16) -> Results {
-        let mut results = Results::default();
+    fn read(
+        read: ResponseReader,
+        requested: Option<Value>,
+        response: &DispatchOutcome,
+        version: i16,
+    ) -> Results {
+        let mut results = Results { new: requested, ..Results::default() };
         if let DispatchOutcome::Respond(segments) = response {
             read(&segments.concat(), version, &mut results);
         }
@@ -145,6 +155,11 @@ impl Results {
             (whole, ..) => Outcome::from_codes(whole.as_slice()),
         }
     }
+}
+
+/// Whether requests of this type can be administrative changes.
+pub(super) fn is_change(key: ApiKey) -> bool {
+    describer(key).is_some()
 }
 
 #[inline]

@@ -10,7 +10,7 @@ use protocol::messages;
 use protocol::sasl::scram::Mechanism;
 use serde_json::{Map, Value, json};
 
-use super::{Described, describe};
+use super::{Described, ResponseReader, describe};
 use crate::access::tokens;
 use crate::api::call::Call;
 use crate::audit::{Change, clip};
@@ -141,29 +141,34 @@ pub(super) fn create_token(call: &Call, _: &MetadataImage) -> Described {
     describe([Change::new(TOKEN, &owner, &Value::Null, &Value::Null)], read)
 }
 
-fn token_change(call: &Call, image: &MetadataImage, hmac: &[u8]) -> Change {
+/// A change of the expiry time of the token with this HMAC.
+fn describe_expiry(call: &Call, image: &MetadataImage, hmac: &[u8], read: ResponseReader) -> Described {
     let key = call.shard.broker.delegation_token_key.as_ref().filter(|_| call.session.may_create_tokens);
     let token = key.and_then(|key| tokens::find(image.security(), key, hmac));
     let old = token.map(|token| json!({ "token_id": token.id, "expires_ms": token.expires_ms }));
-    Change::new(TOKEN, token.map_or("", |token| token.owner.as_str()), &old.into(), &Value::Null)
+    describe(
+        [Change::new(TOKEN, token.map_or("", |token| token.owner.as_str()), &old.into(), &Value::Null)],
+        read,
+    )
+}
+
+/// For a response with a token's expiry time.
+macro_rules! expiry {
+    ($response:ident) => {
+        reader!($response, |response, results| {
+            results.whole = Some(response.error_code);
+            results.new =
+                (response.error_code == 0).then(|| json!({ "expires_ms": response.expiry_timestamp_ms }));
+        })
+    };
 }
 
 pub(super) fn renew_token(call: &Call, image: &MetadataImage) -> Described {
     let request: messages::RenewDelegationTokenRequest<'_> = call.decode()?;
-    let read = reader!(RenewDelegationTokenResponse, |response, results| {
-        results.whole = Some(response.error_code);
-        results.new =
-            (response.error_code == 0).then(|| json!({ "expires_ms": response.expiry_timestamp_ms }));
-    });
-    describe([token_change(call, image, &request.hmac)], read)
+    describe_expiry(call, image, &request.hmac, expiry!(RenewDelegationTokenResponse))
 }
 
 pub(super) fn expire_token(call: &Call, image: &MetadataImage) -> Described {
     let request: messages::ExpireDelegationTokenRequest<'_> = call.decode()?;
-    let read = reader!(ExpireDelegationTokenResponse, |response, results| {
-        results.whole = Some(response.error_code);
-        results.new =
-            (response.error_code == 0).then(|| json!({ "expires_ms": response.expiry_timestamp_ms }));
-    });
-    describe([token_change(call, image, &request.hmac)], read)
+    describe_expiry(call, image, &request.hmac, expiry!(ExpireDelegationTokenResponse))
 }

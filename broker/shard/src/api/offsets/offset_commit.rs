@@ -67,15 +67,7 @@ async fn commit(
         submitted,
         move |coordinator, context, request| {
             let request = with_names(request.decode(), &names);
-            if let Some(observer) = observer {
-                let commits = request.topics.iter().flat_map(|topic| {
-                    topic
-                        .partitions
-                        .iter()
-                        .map(|row| (&*topic.name, row.partition_index, row.committed_offset))
-                });
-                rewind::report(observer, coordinator, &request.group_id, context.client_id, commits);
-            }
+            rewind::report!(observer, coordinator, context, request);
             coordinator.offset_commit(context, &request)
         },
     );

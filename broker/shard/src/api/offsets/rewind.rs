@@ -16,24 +16,34 @@ pub struct Rewind<'a> {
 /// Runs on the coordinator's shard, even if the client has disconnected.
 pub type RewindObserver = Box<dyn FnOnce(Rewind<'_>) + Send>;
 
-/// Calls `observer` if any of `commits`, as topic, partition and offset, is below the committed offset.
-pub(super) fn report<'a>(
-    observer: RewindObserver,
+/// The old and the new offset of those `commits`, as topic, partition and offset, that are below the committed
+/// offset.
+pub fn find<'a>(
     coordinator: &GroupCoordinator,
-    group: &'a str,
-    client_id: &'a str,
+    group: &str,
     commits: impl Iterator<Item = (&'a str, i32, i64)>,
-) {
-    let Some(stored) = coordinator.offsets().group(group) else { return };
-    let mut offsets = BTreeMap::new();
-    for (topic, partition, new) in commits {
-        if let Some(old) = stored.get(topic).and_then(|partitions| partitions.get(&partition))
-            && new < old.offset
-        {
-            offsets.insert((topic, partition), [old.offset, new]);
-        }
-    }
-    if !offsets.is_empty() {
-        observer(Rewind { group, client_id, offsets });
-    }
+) -> BTreeMap<(&'a str, i32), [i64; 2]> {
+    let Some(stored) = coordinator.offsets().group(group) else { return BTreeMap::new() };
+    let rewinds = commits.filter_map(|(topic, partition, new)| {
+        let old = stored.get(topic)?.get(&partition)?.offset;
+        (new < old).then_some(((topic, partition), [old, new]))
+    });
+    rewinds.collect()
 }
+
+/// Calls the observer, if any, if an OffsetCommit or a TxnOffsetCommit request moves an offset backward.
+macro_rules! report {
+    ($observer:expr, $coordinator:expr, $context:expr, $request:expr) => {
+        if let Some(observer) = $observer {
+            let commits = $request.topics.iter().flat_map(|topic| {
+                topic.partitions.iter().map(|row| (&*topic.name, row.partition_index, row.committed_offset))
+            });
+            let (group, client_id) = (&*$request.group_id, $context.client_id);
+            let offsets = $crate::api::offsets::rewind::find($coordinator, group, commits);
+            if !offsets.is_empty() {
+                observer($crate::api::offsets::rewind::Rewind { group, client_id, offsets });
+            }
+        }
+    };
+}
+pub(super) use report;

@@ -96,15 +96,7 @@ async fn commit(
         let decision = move |coordinator: &mut GroupCoordinator, now, token| {
             let commit = |context: &RequestContext<'_>| {
                 let request = with_names(submitted.decode(), &names);
-                if let Some(observer) = observer {
-                    let commits = request.topics.iter().flat_map(|topic| {
-                        topic
-                            .partitions
-                            .iter()
-                            .map(|row| (&*topic.name, row.partition_index, row.committed_offset))
-                    });
-                    rewind::report(observer, coordinator, &request.group_id, context.client_id, commits);
-                }
+                rewind::report!(observer, coordinator, context, request);
                 coordinator.txn_offset_commit(context, &request)
             };
             submitted.with_context(&owner, now, token, commit)
