@@ -14,6 +14,7 @@
 //! | [`transaction`] | | the transaction coordinator |
 //! | [`share`] | | share partitions: locks, acknowledgements and retries of records |
 //! | [`remote`] | | the catalog of tiered storage, and the protocol for creating restore points |
+//! | [`mirror`] | | the rules that mirroring shares with `brokerctl migrate` |
 //! | [`recovery`] | | rebuilding the quorum from one node's log after a majority is lost |
 //! | [`client_metrics`] | | the metrics requested from a client, and the admission of its pushes |
 //!
@@ -24,6 +25,7 @@
 //! after a restart consists only of the last step.
 
 pub mod client_metrics;
+pub mod mirror;
 pub mod recovery;
 pub mod remote;
 pub mod share;

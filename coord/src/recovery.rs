@@ -104,7 +104,7 @@ impl Survivor {
     /// Returns the log of a quorum in which `node_id` is the only voter.
     pub fn rebuild(&self, node_id: BrokerId) -> Vec<JournalRecord> {
         let mut records: Vec<MetadataRecord> =
-            self.image.snapshot().into_iter().map(after_recovery).collect();
+            self.image.clone().with_mirrors_suspended().snapshot().into_iter().map(after_recovery).collect();
         let producer_ids = MetadataRecord::ProducerIds {
             broker_id: BrokerId(0),
             broker_epoch: 0,

@@ -35,6 +35,18 @@ pub struct TieringConfig {
     pub is_copy_disabled: bool,
 }
 
+/// Who may append to a log.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum WriteAccess {
+    Open,
+    /// `brokerctl migrate` copies another cluster's log. Markers end only transactions that are open.
+    Migration,
+    /// A mirror copies another cluster's log, including its markers. Nothing else is appended.
+    Copy,
+    /// Another cluster has taken over. Open transactions may end, but producers are rejected.
+    Fenced,
+}
+
 /// The configuration of one topic, shared by the logs of all its partitions.
 #[derive(Debug, Clone, PartialEq)]
 pub struct LogConfig {
@@ -85,8 +97,8 @@ pub struct LogConfig {
     pub flush_messages: i64,
     /// `flush.ms`: the maximum time between syncs.
     pub flush_ms: i64,
-    /// `migration.source` is set: the log mirrors one in another cluster, and rejects writes from producers.
-    pub is_mirror: bool,
+    /// From `migration.source` and `mirror.role`.
+    pub access: WriteAccess,
     /// Whether appends may use the space that `low_space_bytes` reserves, unless that space is needed for
     /// acknowledged data.
     pub uses_reserve: bool,
@@ -129,7 +141,7 @@ impl Default for LogConfig {
             min_insync_replicas: 1,
             flush_messages: i64::MAX,
             flush_ms: i64::MAX,
-            is_mirror: false,
+            access: WriteAccess::Open,
             uses_reserve: false,
             tiering: None,
             tiering_epoch: 0,

@@ -161,10 +161,26 @@ pub enum PlantedBug {
     EvictedUnverified,
     /// The schema registry's log accepts a change that was decided on an outdated state.
     SchemaAppendUnchecked,
+    /// A mirror copies the producer ids of transactions without translating them.
+    ProducerIdsNotTranslated,
+    /// A mirror continues to fetch without comparing its log with the source's.
+    SourceLogNotVerified,
+    /// A promotion ends at a cut after which the source may still accept writes.
+    PromotedBeforeFinalCut,
+    /// A mirror copies group offsets that exceed its high watermarks.
+    CopiedOffsetsNotClamped,
+    /// A failover leaves the copied transactions open.
+    CopiedTransactionsLeftOpen,
+    /// A consistent failover also aborts the transactions that its cut commits.
+    CommittingTransactionsAborted,
+    /// A mirror continues to copy a compacted partition although it may have missed tombstones.
+    MissedTombstonesIgnored,
+    /// A resync truncates a log without saving its suffix.
+    SuffixNotSaved,
 }
 
 impl PlantedBug {
-    pub const ALL: [PlantedBug; 73] = [
+    pub const ALL: [PlantedBug; 81] = [
         PlantedBug::AckBeforeSync,
         PlantedBug::HighWatermarkIgnoresPendingIsr,
         PlantedBug::TruncateToHighWatermark,
@@ -238,6 +254,14 @@ impl PlantedBug {
         PlantedBug::ClusterCopyIgnoresLeases,
         PlantedBug::EvictedUnverified,
         PlantedBug::SchemaAppendUnchecked,
+        PlantedBug::ProducerIdsNotTranslated,
+        PlantedBug::SourceLogNotVerified,
+        PlantedBug::PromotedBeforeFinalCut,
+        PlantedBug::CopiedOffsetsNotClamped,
+        PlantedBug::CopiedTransactionsLeftOpen,
+        PlantedBug::CommittingTransactionsAborted,
+        PlantedBug::MissedTombstonesIgnored,
+        PlantedBug::SuffixNotSaved,
     ];
 
     pub fn affects_replication(self) -> bool {
@@ -263,6 +287,10 @@ impl PlantedBug {
 
     pub fn affects_tiering(self) -> bool {
         (PlantedBug::UnstableRecordsUploaded..PlantedBug::SchemaAppendUnchecked).contains(&self)
+    }
+
+    pub fn affects_mirroring(self) -> bool {
+        self > PlantedBug::SchemaAppendUnchecked
     }
 }
 

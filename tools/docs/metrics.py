@@ -8,6 +8,7 @@ from pathlib import Path
 from programs import REPO, SMALL_BROKER, TIMEOUT_SECONDS, output
 
 import ports
+from broker import Broker
 from cluster import Cluster
 from patience import wait_until
 
@@ -66,6 +67,10 @@ def collect() -> dict[str, Metric]:
     for command in WORKLOAD:
         output("brokerctl", "--bootstrap", cluster.bootstrap, *command.split(), stdin="1\n2\n3\n")
     output("bench", "produce", "--bootstrap", cluster.bootstrap, "--transactional", "--rate", "100", "--duration", "1s", "--warmup", "0s")
+    source = Broker(*SMALL_BROKER)
+    source.start()
+    output("brokerctl", "--bootstrap", source.bootstrap, "topic", "create", "mirrored")
+    output("brokerctl", "--bootstrap", cluster.bootstrap, "mirror", "create", "standby", "--from", source.bootstrap, "--no-schemas")
 
     expected = names_in_sources()
     metrics = {name: metric for name, metric in UNSCRAPED.items() if name in expected}
@@ -77,6 +82,6 @@ def collect() -> dict[str, Metric]:
         return expected <= metrics.keys()
 
     wait_until(lambda: f"{sorted(expected - metrics.keys())} appear; extend WORKLOAD in {__file__}", is_complete, 30, pause=0.5)
-    for node in cluster.brokers.values():
+    for node in (*cluster.brokers.values(), source):
         node.kill()
     return metrics

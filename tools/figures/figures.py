@@ -24,6 +24,7 @@ from fallback import fallback
 from flushes import flushes
 from kafka import Kafka
 from machine import Broker, Discard, Machine, mean_commit_ms, settle
+from mirroring import MEASUREMENTS, mirroring
 from perf_test import perf_test
 from queues import queues
 from repair import repair
@@ -332,9 +333,9 @@ def place(before, after):
     return "own" if own > other else "other"
 
 
-SECTIONS = {section.__name__: section for section in (machine_limits, latency, creation, small, throughput, batches, fallback, recycling, cache, tls, million, tail, flushes, scrub, repair, partitions, placement, shards, transactions, console, kafka, curve, perf_test, queues, schemas, throttled, tiering, zookeeper)}
+SECTIONS = {section.__name__: section for section in (machine_limits, latency, creation, small, throughput, batches, fallback, recycling, cache, tls, million, tail, flushes, scrub, repair, partitions, placement, shards, transactions, console, kafka, curve, mirroring, perf_test, queues, schemas, throttled, tiering, zookeeper)}
 # Not measured unless asked for: they need more than this project.
-USUAL = [name for name in SECTIONS if name not in ("kafka", "curve", "perf_test", "queues", "schemas", "throttled", "tiering", "zookeeper")]
+USUAL = [name for name in SECTIONS if name not in ("kafka", "curve", "mirroring", "perf_test", "queues", "schemas", "throttled", "tiering", "zookeeper")]
 
 
 def main():
@@ -344,20 +345,28 @@ def main():
     parser.add_argument("--turns", type=int, default=3, help="number of runs of each section [default: 3]")
     parser.add_argument("--broker-cores", default="0", help="CPU cores for the broker [default: 0]")
     parser.add_argument("--client-cores", default="1", help="CPU cores for the client [default: 1]")
-    parser.add_argument("--only", default=",".join(USUAL), help=f"comma-separated sections to run; kafka, curve, perf_test, queues, schemas, throttled, tiering and zookeeper run only if listed [default: {','.join(USUAL)}]")
+    parser.add_argument("--only", default=",".join(USUAL), help=f"comma-separated sections to run; kafka, curve, mirroring, perf_test, queues, schemas, throttled, tiering and zookeeper run only if listed [default: {','.join(USUAL)}]")
     parser.add_argument("--kafka-jars", help="directory with the Apache Kafka jars, for the sections that compare with Kafka")
     parser.add_argument("--perf-test-jars", help="directory with the jars of Kafka's tools, for the perf_test section")
+    parser.add_argument("--mirror-maker-jars", help="directory with the jars of MirrorMaker 2, for the mirroring section")
     parser.add_argument("--zookeeper-jars", help="directory with the ZooKeeper jars, for the zookeeper section")
     parser.add_argument("--zookeeper-classes", help="directory with the compiled load client, for the zookeeper section")
     parser.add_argument("--zookeeper-nodes", type=int, default=1_000_000, help="number of znodes created to measure memory usage [default: 1000000]")
     parser.add_argument("--tail-fill-seconds", type=int, help="seconds spent producing the data for the catch-up read [default: 10, more on a disk with slow writes]")
     parser.add_argument("--queue-seconds", type=int, default=15, help="duration of each measurement of the queues section; it also scales the backlogs and the warm-up [default: 15]")
+    parser.add_argument("--mirror-only", default=",".join(MEASUREMENTS), help="comma-separated measurements of the mirroring section [default: %(default)s]")
+    parser.add_argument("--mirror-seconds", type=int, default=10, help="duration of each measurement of the mirroring section; it also scales the backlogs and the warm-up [default: 10]")
     parser.add_argument("--json", help="also write all values to this JSON file")
     parser.add_argument("--svg", metavar="FILE", help="draw the medians of the curve section in this SVG file")
     options = parser.parse_args()
     unknown = set(options.only.split(",")) - set(SECTIONS)
     if unknown:
         parser.error(f"--only: unknown section {', '.join(sorted(unknown))}")
+    unknown = set(options.mirror_only.split(",")) - set(MEASUREMENTS)
+    if unknown:
+        parser.error(f"--mirror-only: unknown measurement {', '.join(sorted(unknown))}")
+    if options.mirror_seconds < 1:
+        parser.error("--mirror-seconds must be at least 1")
     if options.svg and "curve" not in options.only.split(","):
         parser.error("--svg requires the curve section: add it to --only")
     figures, machine = Figures(), Machine(options.bin, options.dir, options.broker_cores, options.client_cores)

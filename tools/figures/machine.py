@@ -101,11 +101,11 @@ class Served:
 class Broker(Served):
     """A broker with an empty data directory, which goes with it."""
 
-    def __init__(self, machine, cores, *arguments, certificates=None):
+    def __init__(self, machine, cores, *arguments, certificates=None, address="127.0.0.1"):
         self.folder = tempfile.mkdtemp(prefix="broker.", dir=machine.folder)
         self.arguments = [
             os.path.join(machine.bin_dir, "broker"), "--cores", cores, "--data-dir", os.path.join(self.folder, "data"),
-            "--listen", "127.0.0.1:0", "--admin", "127.0.0.1:0", "--ready-file", os.path.join(self.folder, "ready"), *arguments,
+            "--listen", f"{address}:0", "--admin", "127.0.0.1:0", "--ready-file", os.path.join(self.folder, "ready"), *arguments,
         ]
         if certificates:
             settings = ["listeners=SSL://127.0.0.1:0", f"ssl_keystore_location={certificates.certificate}", f"ssl_key_location={certificates.key}"]

@@ -70,8 +70,11 @@ impl ObjectBucket {
     }
 
     /// Starts the threads of all buckets, which inherit the caller's CPU affinity and signal mask. Must
-    /// precede any request.
+    /// precede any request. Later calls have no effect.
     pub fn start_threads(count: usize) -> std::io::Result<()> {
+        if RUNTIME.get().is_some() {
+            return Ok(());
+        }
         let mut builder = Builder::new_multi_thread();
         builder
             .worker_threads(count)

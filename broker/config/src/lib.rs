@@ -11,9 +11,11 @@
 //! - `kafka_names`: settings as Kafka's broker configs;
 //! - `authorizer`: the ACL settings in effect on a node; `live`: all settings in effect, including dynamic
 //!   configs;
+//! - `bucket_file`: the file that locates a mirror's bucket;
 //! - `testing`: support for tests.
 
 pub mod authorizer;
+pub mod bucket_file;
 pub mod console;
 pub mod directories;
 pub mod example;

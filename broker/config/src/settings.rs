@@ -308,6 +308,9 @@ settings! {
     /// File with keys that encrypt the metadata, groups and znodes in restore points, one per line. The first
     /// one encrypts. Empty: no encryption.
     restore_point_key_file: Option<PathBuf> = None;
+    /// Directory with the files that mirrors name: the client.properties of source clusters, and the settings of
+    /// source buckets. Every node needs the same files. Empty: mirrors connect only without TLS and SASL.
+    mirror_config_dir: Option<PathBuf> = None;
     /// Has no effect, other than to require `remote_url`.
     /// (Kafka: `remote.log.storage.system.enable`)
     remote_log_storage_system_enable as "remote.log.storage.system.enable": bool = false;

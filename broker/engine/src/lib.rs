@@ -19,6 +19,7 @@
 //! - `repair`: reports damaged replicas and repairs them from the others;
 //! - `remote`: tiered storage, restore points and restores;
 //! - `schemas`: the log of the schema registry;
+//! - `mirror`: copies of other clusters' topics;
 //! - `logs`: opens, maintains and compacts a shard's logs.
 
 pub mod controller;
@@ -29,6 +30,7 @@ pub mod links;
 pub mod logs;
 pub mod metadata;
 pub mod metrics;
+pub mod mirror;
 pub mod node;
 pub mod rejections;
 pub mod remote;

@@ -40,6 +40,7 @@ static FILES: &[File] = files! {
     "format.js" "text/javascript; charset=utf-8",
     "groups.js" "text/javascript; charset=utf-8",
     "login.js" "text/javascript; charset=utf-8",
+    "mirrors.js" "text/javascript; charset=utf-8",
     "overview.js" "text/javascript; charset=utf-8",
     "page.js" "text/javascript; charset=utf-8",
     "queue.js" "text/javascript; charset=utf-8",

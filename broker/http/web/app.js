@@ -7,6 +7,7 @@ import * as connections from "./connections.js";
 import { h, name, note } from "./dom.js";
 import * as groups from "./groups.js";
 import { logOut, storedToken } from "./login.js";
+import * as mirrors from "./mirrors.js";
 import * as overview from "./overview.js";
 import * as quorum from "./quorum.js";
 import * as schemas from "./schemas.js";
@@ -23,6 +24,7 @@ const PAGES = [
   { title: "Schemas", path: "schemas", show: schemas.show },
   { title: "Consumer groups", path: "groups", show: groups.show },
   { title: "Transactions", path: "transactions", show: transactions.show },
+  { title: "Mirrors", path: "mirrors", show: mirrors.show, needs: "may_describe_cluster" },
   { title: "Connections", path: "connections", show: connections.show, needs: "may_describe_cluster" },
   { title: "Clients", path: "clients", show: clients.show, needs: "may_describe_configs" },
   { title: "Quorum", path: "quorum", show: quorum.show, needs: "may_describe_cluster" },

@@ -39,6 +39,14 @@ impl ControlPlane for Control {
         Box::pin(coordinator_topic::ensure_catalog_topic(shard))
     }
 
+    fn refresh_mirrors(&self, shard: &Rc<Shard>) {
+        broker_engine::mirror::on_metadata_changed(shard);
+    }
+
+    fn create_offsets_topic<'a>(&self, shard: &'a Rc<Shard>) -> LocalBoxFuture<'a, Result<(), ErrorCode>> {
+        Box::pin(coordinator_topic::ensure_offsets_topic(shard))
+    }
+
     fn create_topic<'a>(
         &self,
         shard: &'a Rc<Shard>,
@@ -73,6 +81,10 @@ impl ControlPlane for Control {
 
     fn audit_znode_change(&self, change: &ZnodeChange) -> Option<LocalBoxFuture<'static, ()>> {
         audit::begin(change)
+    }
+
+    fn audit_mirror_change(&self, mirror: &str, change: broker_engine::mirror::sync::SyncChange) {
+        crate::audit::record_mirror_change(mirror, change);
     }
 
     fn znode_server_info(&self, shard: &Shard, target: TargetServer) -> ServerInfo {

@@ -148,6 +148,8 @@ fn collect(shard: &Rc<Shard>, samples: &mut Samples) {
         replication::metrics::collect_partition_stats(&partition_stats, samples);
     }
     broker_engine::controller::metrics::collect(shard, samples);
+    let topics_max = shard.broker.config.topic_metrics_max as usize;
+    broker_engine::mirror::metrics::collect(&**shard, &shard_label, topics_max, samples);
     shard.replication.replicas.counters.collect(samples);
     if shard.broker.cluster.is_some() {
         replication::metrics::collect_lags(&shard_label, &**shard, samples);

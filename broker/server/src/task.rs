@@ -19,6 +19,7 @@ use broker_engine::links::rpc::RpcClient;
 use broker_engine::logs::moves;
 use broker_engine::metadata::MetadataHost;
 use broker_engine::metrics::ShardMetrics;
+use broker_engine::mirror::MirrorState;
 use broker_engine::node::{BrokerInfo, Error};
 use broker_engine::remote::{self, RemoteSettings, RemoteState};
 use broker_engine::repair;
@@ -164,6 +165,8 @@ impl ShardTask {
             )),
             share_partitions: HostedSharePartitions::new(info.shard_memory_bytes),
             remote: RemoteState::new(RemoteSettings::for_broker(&info)),
+            mirrors: MirrorState::new(Duration::from_secs(1)),
+            are_mirrors_open: Cell::new(false),
             znodes: Znodes::new(tree_settings(
                 &info.config,
                 info.shard_memory_bytes * info.shard_count() as u64,
@@ -223,7 +226,7 @@ impl ShardTask {
             shard.finish_opening().await?;
         }
         shard.notify_coordinators(ShardChange::AppendsEnabled);
-        peers::serve(&shard, broker_engine::schemas::handle);
+        peers::serve(&shard, broker_engine::mirror::steps::handle);
         api::console_links::serve(&shard);
         relay::serve(&shard);
         repair::start(&shard).await;
@@ -231,6 +234,7 @@ impl ShardTask {
 
         remote::start(&shard, self.bucket.take().map(|bucket| Rc::from(bucket as Box<dyn Bucket>)));
         controller::start::subscribe(&shard).await;
+        shard.open_mirrors();
         if is_first_of_directory {
             runtime::spawn(moves::resume(Rc::clone(&shard)));
         }

@@ -15,6 +15,7 @@ mod credentials;
 mod deployment;
 mod http_limits;
 mod indirect;
+mod mirrors;
 mod reserve;
 mod routes;
 

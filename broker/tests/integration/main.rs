@@ -32,6 +32,7 @@ mod local_cluster;
 mod log_dirs;
 mod loggers;
 mod migrate;
+mod mirror;
 mod monitoring;
 mod offset_topic_ids;
 mod old_versions;

@@ -67,7 +67,7 @@ fn group_lag_includes_partitions_that_other_brokers_lead() {
 }
 
 /// Extracts the words of `text` that look like metric names.
-fn metric_names(text: &str) -> impl Iterator<Item = &str> {
+pub(crate) fn metric_names(text: &str) -> impl Iterator<Item = &str> {
     // Some settings have the same prefixes as metrics.
     let settings = include_str!("../../../tools/broker.example.toml");
     let is_setting = |word: &str| settings.lines().any(|line| line.starts_with(&format!("#{word} = ")));
@@ -110,7 +110,9 @@ fn every_metric_in_the_manual_the_alerts_and_the_dashboard_exists() {
     wait_until(|| has_metric(&metrics(&broker), "broker_restore_point_timestamp_seconds"));
     let text = metrics(&broker);
     // Other tests check these metrics.
-    let is_checked_elsewhere = |name: &str| CLUSTER_METRICS.contains(&name) || name == TLS_METRIC;
+    let is_checked_elsewhere = |name: &str| {
+        CLUSTER_METRICS.contains(&name) || name == TLS_METRIC || name.starts_with("broker_mirror_")
+    };
     let is_series = |name: &str| {
         text.lines().any(|line| line.strip_prefix(name).is_some_and(|rest| rest.starts_with(['{', ' '])))
     };

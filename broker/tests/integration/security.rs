@@ -507,6 +507,9 @@ fn cases() -> Vec<Case> {
             topic: Some("t".into()),
             ..Default::default()
         };
+        AlterMirror 0 [Cluster Alter "kafka-cluster", Cluster ClusterAction "kafka-cluster"] AlterMirrorRequest::default();
+        DescribeMirrors 0 [Cluster Describe "kafka-cluster"] DescribeMirrorsRequest::default();
+        TakeCut 0 [Cluster Describe "kafka-cluster"] TakeCutRequest::default();
         SchemaLog 0 [Cluster Alter "kafka-cluster"] schema_log::SchemaLogRequest::default();
         CloneTopic 0 [Topic Read "t", Topic DescribeConfigs "t", Topic Create "copy", Topic Write "copy"] clone_topic::CloneTopicRequest {
             source: "t".into(),

@@ -11,6 +11,7 @@ use protocol::messages::{
 };
 
 use super::consumer::error::GroupError;
+use super::offsets::ImportProgress;
 use super::record::GroupRecord;
 use crate::share::state::ShareState;
 
@@ -37,6 +38,8 @@ pub enum GroupReply {
     ShareOffsets(Result<BTreeSet<uuid::Uuid>, GroupError>),
     /// The reply to the leader of a share partition.
     ShareState(Result<ShareState, ErrorCode>),
+    /// The progress of an import of a mirror's offsets.
+    Import(Result<ImportProgress, ErrorCode>),
     /// The response, and the internal topics to create on behalf of the client. The result of their creation
     /// goes to [`end_topic_creation`](super::GroupCoordinator::end_topic_creation).
     StreamsGroupHeartbeat(StreamsGroupHeartbeatResponse<'static>, Vec<CreatableTopic<'static>>),
@@ -95,6 +98,7 @@ impl GroupReply {
                 })
             }
             GroupReply::ShareOffsets(_) => GroupReply::ShareOffsets(Err(code.into())),
+            GroupReply::Import(_) => GroupReply::Import(Err(code)),
             GroupReply::ShareState(_) => GroupReply::ShareState(Err(code)),
             GroupReply::StreamsGroupHeartbeat(..) => GroupReply::StreamsGroupHeartbeat(
                 StreamsGroupHeartbeatResponse { error_code, ..Default::default() },

@@ -46,6 +46,8 @@ pub enum Conflict {
     UnknownCredential { user: String, mechanism: Mechanism },
     #[error("cannot remove token {0}: it does not exist")]
     UnknownToken(String),
+    #[error("mirror {0} does not exist")]
+    UnknownMirror(String),
     #[error("a snapshot of {records} records ends before offset {next_offset}")]
     SnapshotTooLong { records: i64, next_offset: i64 },
 }

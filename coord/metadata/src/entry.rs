@@ -32,6 +32,7 @@
 //! kind 19 Backup          := bytes of a `Backup` document; needs format version 2
 //! kind 20 DeletedTopics   := list of topic_id uuid; needs format version 3
 //! kind 21 Tenures         := list of (first_offset i64 | id i64); needs format version 3
+//! kind 22 Mirror          := bytes of a `MirrorRecord` document; needs format version 3
 //! partition      := leader i32 (-1 = none) | leader_epoch i32 | partition_epoch i32
 //!                   | list of replica i32 | list of in-sync replica i32
 //!
@@ -123,6 +124,7 @@ impl MetadataRecord {
             | MetadataRecord::TopicConfig { .. }
             | MetadataRecord::ProducerIds { .. }
             | MetadataRecord::Backup(_)
+            | MetadataRecord::Mirror(_)
             | MetadataRecord::FeatureLevel { .. }
             | MetadataRecord::SnapshotEnd { .. }
             | MetadataRecord::ResourceConfig { .. }
@@ -154,6 +156,7 @@ impl MetadataRecord {
         match self {
             MetadataRecord::NoOp => {}
             MetadataRecord::Backup(backup) => w.byte_string(&backup.to_bytes()),
+            MetadataRecord::Mirror(record) => w.byte_string(&record.to_bytes()),
             MetadataRecord::Cluster { cluster_id } => w.uuid(*cluster_id),
             MetadataRecord::RegisterBroker(broker) => encode_broker(w, broker, version),
             MetadataRecord::UnregisterBroker { broker_id, broker_epoch } => {
@@ -340,6 +343,9 @@ fn decode_body(kind: Kind, version: u8, r: &mut Reader<'_>) -> Result<MetadataRe
         },
         Kind::Backup => MetadataRecord::Backup(
             Document::from_bytes(r.byte_string("backup")?).map_err(|_| RecordError::Invalid("backup"))?,
+        ),
+        Kind::Mirror => MetadataRecord::Mirror(
+            Document::from_bytes(r.byte_string("mirror")?).map_err(|_| RecordError::Invalid("mirror"))?,
         ),
         Kind::ProducerIds => MetadataRecord::ProducerIds {
             broker_id: decode_broker_id(r)?,

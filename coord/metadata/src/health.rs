@@ -9,7 +9,7 @@ use std::ops::AddAssign;
 use coord_base::config::{TopicDefaults, replication_config};
 use coord_base::names::is_internal;
 
-use crate::{BrokerRegistration, PartitionImage, TopicImage, advertised};
+use crate::{BrokerRegistration, MetadataImage, PartitionImage, TopicImage, advertised};
 
 pub use storage::data_dir::FormatVersion;
 
@@ -54,6 +54,8 @@ pub enum ProblemKind {
     TieringFailing,
     /// A share group cannot write its dead letters, so its partitions stop at their limit of locks.
     QueueBlocked,
+    /// A mirror does not follow its source, or both clusters accept writes.
+    Mirror,
     /// The caller's ACLs hide a part of the cluster's state.
     NotAuthorized,
 }
@@ -61,7 +63,7 @@ pub enum ProblemKind {
 impl ProblemKind {
     /// The kinds that the active controller can see. Each broker reports unavailable coordinators in a metric
     /// of its own.
-    pub const VISIBLE_TO_CONTROLLER: [ProblemKind; 12] = [
+    pub const VISIBLE_TO_CONTROLLER: [ProblemKind; 13] = [
         Self::NoController,
         Self::BrokerDown,
         Self::AdvertisedAddress,
@@ -74,6 +76,7 @@ impl ProblemKind {
         Self::Damaged,
         Self::DirectoryOffline,
         Self::ProduceRejected,
+        Self::Mirror,
     ];
 
     /// The name in metrics and JSON.
@@ -95,6 +98,7 @@ impl ProblemKind {
             Self::CoordinatorUnavailable => "coordinator_unavailable",
             Self::TieringFailing => "tiering_failing",
             Self::QueueBlocked => "queue_blocked",
+            Self::Mirror => "mirror",
             Self::NotAuthorized => "not_authorized",
         }
     }
@@ -129,6 +133,26 @@ impl Problem {
             kind: ProblemKind::QueueBlocked,
             text: format!("a queue is blocked on broker {broker}: {cause}"),
         }
+    }
+
+    /// A mirror has a problem, which affects all its topics if `topic` is empty.
+    pub fn mirror(name: &str, topic: &str, message: &str) -> Problem {
+        let text = match topic {
+            "" => format!("mirror {name}: {message}"),
+            _ => format!("mirror {name}, topic {topic}: {message}"),
+        };
+        Problem { kind: ProblemKind::Mirror, text }
+    }
+
+    /// The problems of all mirrors that fail the health check.
+    pub fn of_mirrors(image: &MetadataImage) -> Vec<Problem> {
+        let mut problems = Vec::new();
+        for mirror in image.mirrors().iter() {
+            let failures = mirror.all_problems(image).into_iter().filter(|problem| problem.kind.is_failure());
+            problems
+                .extend(failures.map(|found| Problem::mirror(&mirror.name, &found.topic, &found.message)));
+        }
+        problems
     }
 
     /// A broker has `count` directories in `strays/`.
@@ -427,7 +451,7 @@ impl Observation {
     }
 }
 
-fn pluralize(count: usize, noun: &str) -> String {
+pub(crate) fn pluralize(count: usize, noun: &str) -> String {
     format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
 }
 

@@ -24,6 +24,7 @@ use super::decide::FORMAT_VERSION;
 use super::deletions::Deletions;
 use super::lineage::{Lineage, Tenure};
 use super::log_dirs::{LogDirs, PRIMARY_DIRECTORY};
+use super::mirror::Mirrors;
 use super::partition::PartitionImage;
 use super::record::MetadataRecord;
 
@@ -109,6 +110,16 @@ impl TopicImage {
             && self.configs.contains_key(coord_base::config::topic::AUDIT_LOG_MARKER)
     }
 
+    /// The value of `mirror.role`.
+    pub fn mirror_role(&self) -> Option<&str> {
+        self.configs.get(coord_base::config::MIRROR_ROLE).map(String::as_str)
+    }
+
+    /// Whether a mirror makes the topic reject producers.
+    pub fn is_read_only(&self) -> bool {
+        matches!(self.mirror_role(), Some(coord_base::config::ROLE_COPY | coord_base::config::ROLE_FENCED))
+    }
+
     /// Whether `remote.storage.enable` is true.
     pub fn is_tiered(&self) -> bool {
         coord_base::config::is_true(&self.configs, "remote.storage.enable")
@@ -158,6 +169,7 @@ pub struct MetadataImage {
     deletions: Arc<Deletions>,
     lineage: Arc<Lineage>,
     backup: Option<super::Backup>,
+    mirrors: Mirrors,
     next_producer_id: i64,
     next_offset: i64,
 }
@@ -276,6 +288,18 @@ impl MetadataImage {
         self.backup.as_ref()
     }
 
+    pub fn mirrors(&self) -> &Mirrors {
+        &self.mirrors
+    }
+
+    /// Applies [`suspend_mirrors`](crate::decide::mirrors::suspend_mirrors) to an image that is restored.
+    pub fn with_mirrors_suspended(mut self) -> MetadataImage {
+        for record in crate::decide::mirrors::suspend_mirrors(&self) {
+            self.apply(&record).expect("the records were decided on this image");
+        }
+        self
+    }
+
     /// The restore that is in progress.
     pub fn restoring(&self) -> Option<&super::ActiveRestore> {
         self.backup.as_ref()?.restoring.as_ref()
@@ -381,6 +405,7 @@ impl MetadataImage {
                 self.backup = Some(backup.clone());
                 Ok(())
             }
+            MetadataRecord::Mirror(record) => self.mirrors.apply(record),
             MetadataRecord::Cluster { cluster_id } => {
                 ensure(self.cluster_id.is_nil(), || Conflict::ClusterIdExists(self.cluster_id))?;
                 ensure(!cluster_id.is_nil(), || Conflict::NilClusterId)?;
@@ -573,6 +598,7 @@ impl MetadataImage {
     /// Returns whether it existed.
     pub fn forget_topic(&mut self, id: Uuid) -> bool {
         let Some(topic) = self.topics.remove(&id) else { return false };
+        self.mirrors.unlink(id);
         self.topic_ids.remove(&topic.name);
         self.topic_names.remove(&topic.name);
         self.partition_count -= topic.partitions.len();

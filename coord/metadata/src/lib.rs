@@ -4,6 +4,7 @@
 //! - [`partition`]: [`PartitionImage`], one partition's state, and the rules for leader and ISR changes;
 //! - [`deletions`]: the ids of deleted topics; [`lineage`]: the history of active controllers;
 //! - `backup`: the state of the backup and of a restore; `conflict`: the causes of replay errors;
+//! - [`mirror`]: the mirrors of other clusters;
 //! - [`record`]: [`MetadataRecord`], and the table of record types;
 //! - [`entry`]: the binary format of log entries;
 //! - [`decide`]: pure functions from (image, command) to (records, reply);
@@ -30,6 +31,7 @@ pub mod heartbeats;
 pub mod image;
 pub mod lineage;
 pub mod log_dirs;
+pub mod mirror;
 pub mod partition;
 pub mod placement;
 pub mod record;

@@ -85,6 +85,8 @@ pub enum MetadataRecord {
     },
     /// Sets the cluster's backup and restore state.
     Backup(super::Backup),
+    /// A mirror changed. Requires format version 3.
+    Mirror(super::mirror::MirrorRecord),
     /// A feature's finalized level.
     FeatureLevel {
         /// The feature, e.g. `transaction.version`.
@@ -209,4 +211,5 @@ kinds! {
     19 Backup 0;
     20 DeletedTopics 0;
     21 Tenures 0;
+    22 Mirror 0;
 }

@@ -74,6 +74,7 @@ impl MetadataImage {
                 partitions: topic.partitions.clone(),
             });
         }
+        records.extend(self.mirrors().iter().flat_map(|mirror| mirror.snapshot()));
         records.push(MetadataRecord::SnapshotEnd { next_offset: self.next_offset() });
         records
     }

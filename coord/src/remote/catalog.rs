@@ -95,6 +95,11 @@ impl Catalog {
             {
                 (Some(new), (!objects.is_empty()).then(|| garbage(old, objects, Vec::new())))
             }
+            (Command::Truncate(new, objects), Some(old))
+                if new.is_truncation_of(old) && is_next_revision(&new, old) =>
+            {
+                (Some(new), (!objects.is_empty()).then(|| garbage(old, objects, Vec::new())))
+            }
             (Command::Remove(expected), Some(old)) if expected == *old => {
                 (None, Some(garbage(old, objects_of(old), old.generations())))
             }
@@ -180,13 +185,18 @@ fn may_open(new: &Manifest, old: &Manifest) -> bool {
 }
 
 fn is_valid_successor(new: &Manifest, old: &Manifest) -> bool {
+    new.generation == old.generation
+        && new.log_start >= old.log_start
+        && new.end >= old.end
+        && is_next_revision(new, old)
+}
+
+/// Whether `new` comes from the current writer, and adds only that writer's objects.
+fn is_next_revision(new: &Manifest, old: &Manifest) -> bool {
     let is_allowed = |object: ObjectId| {
         object == old.object(object.nonce) || old.extents.iter().any(|existing| existing.object == object)
     };
-    (new.generation, new.leader_epoch, new.writer, new.revision)
-        == (old.generation, old.leader_epoch, old.writer, old.revision + 1)
-        && new.log_start >= old.log_start
-        && new.end >= old.end
+    (new.leader_epoch, new.writer, new.revision) == (old.leader_epoch, old.writer, old.revision + 1)
         && new.extents.iter().all(|extent| is_allowed(extent.object))
 }
 

@@ -35,8 +35,10 @@ pub enum Command {
     /// Schedules deletion of a generation's unreferenced objects, which was pending in the source cluster
     /// when the restore point was taken.
     Discard(u64),
+    /// Like `Update`, for [`Manifest::after_truncation`], whose offsets may be lower.
+    Truncate(Manifest, Vec<ObjectId>),
 }
-storage::wire_enum!(Command: 0 Describe, 1 Open(new), 2 Update(new, garbage), 3 Remove(expected), 4 Clone(topic, generation), 5 Import(new), 6 Discard(generation));
+storage::wire_enum!(Command: 0 Describe, 1 Open(new), 2 Update(new, garbage), 3 Remove(expected), 4 Clone(topic, generation), 5 Import(new), 6 Discard(generation), 7 Truncate(new, garbage));
 
 impl Document for Command {
     const MAGIC: [u8; 4] = *b"CMND";

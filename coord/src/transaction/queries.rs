@@ -43,11 +43,14 @@ impl TransactionCoordinator {
         self.ids.values().map(|entry| entry.transaction.state)
     }
 
-    /// The ids whose open transaction includes this partition.
-    pub fn ids_with_open_transaction(&self, topic: &str, partition: i32) -> Vec<String> {
+    /// The ids whose open transaction includes a matching topic and partition.
+    pub fn ids_with_open_transaction(&self, matches: &dyn Fn(&str, i32) -> bool) -> Vec<String> {
         let includes = |transaction: &super::state::Transaction| {
             transaction.state == TransactionState::Ongoing
-                && transaction.partitions.get(topic).is_some_and(|indexes| indexes.contains(&partition))
+                && transaction
+                    .partitions
+                    .iter()
+                    .any(|(topic, indexes)| indexes.iter().any(|index| matches(topic, *index)))
         };
         self.ids
             .iter()

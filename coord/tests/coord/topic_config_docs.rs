@@ -9,7 +9,7 @@ const HEADER: &str = "\
 # Topic configs
 
 The broker recognizes every topic config of Kafka 4.4, `message.downconversion.enable` from Kafka 3, and its own
-`migration.source`. An unsupported value is rejected with `INVALID_CONFIG` and a reason; the default is always accepted.
+`migration.source` and `mirror.role`. An unsupported value is rejected with `INVALID_CONFIG` and a reason; the default is always accepted.
 This page is generated from `coord/base/src/config/topic.rs`, and a test keeps it up to date.
 
 - **supported**: every valid value takes effect.

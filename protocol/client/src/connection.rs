@@ -7,9 +7,9 @@ use std::ops::RangeInclusive;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use protocol::frame;
 use protocol::messages::{ApiVersionsRequest, ApiVersionsResponse, MetadataRequest};
 use protocol::wire::{Decoder, Message, Request};
+use protocol::{ErrorCode, frame};
 
 use crate::sasl::Renewal;
 use crate::{ClientError, Config, Route, Stream, Transport, check};
@@ -73,6 +73,20 @@ impl<S: Stream> Connection<S> {
         connection.negotiate(config.software_name).await?;
         if let Some(credentials) = &config.credentials {
             connection.renewal = connection.authenticate(credentials).await?;
+        }
+        if let Some(expected) = transport.cluster_id() {
+            let request = MetadataRequest { topics: Some(Vec::new()), ..Default::default() };
+            let response = connection.call(&request).await?;
+            let actual = response.cluster_id.as_deref().unwrap_or_default();
+            if actual != expected {
+                return Err(ClientError::Rejected {
+                    action: format!("connecting to {address}"),
+                    code: ErrorCode::INCONSISTENT_CLUSTER_ID,
+                    message: Some(format!(
+                        "it belongs to another cluster: '{actual}' instead of '{expected}'"
+                    )),
+                });
+            }
         }
         Ok(connection)
     }
@@ -179,6 +193,19 @@ impl<S: Stream> Connection<S> {
     ) -> Result<M::Response<'s>, ClientError> {
         self.renew_session().await?;
         self.exchange(request, versions, timeout).await
+    }
+
+    /// Sends a request in `version`, and returns the undecoded response, of which the caller can keep slices.
+    pub async fn call_for_frame<'m, M: Request<'m>>(
+        &mut self,
+        request: &M,
+        version: i16,
+        timeout: Duration,
+    ) -> Result<Bytes, ClientError> {
+        self.renew_session().await?;
+        self.write(request, version).await?;
+        self.read(timeout).await?;
+        Ok(std::mem::take(&mut self.response))
     }
 
     /// Like [`Connection::call`], for the requests that establish the session.

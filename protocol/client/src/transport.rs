@@ -43,6 +43,11 @@ pub trait Transport {
         Ok(None)
     }
 
+    /// The cluster that every new connection must lead to, if any. Verifying it takes one request.
+    fn cluster_id(&self) -> Option<&str> {
+        None
+    }
+
     /// Monotonic time since an arbitrary origin.
     fn now(&self) -> Duration;
 

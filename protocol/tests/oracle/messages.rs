@@ -36,6 +36,11 @@ macro_rules! if_in_oracle {
     (list_quarantine $body:block) => {};
     (rebuild_log $body:block) => {};
     (describe_tiered_logs $body:block) => {};
+    (alter_mirror $body:block) => {};
+    (describe_mirrors $body:block) => {};
+    (take_cut $body:block) => {};
+    (mirror_step $body:block) => {};
+    (report_mirrors $body:block) => {};
     (schema_log $body:block) => {};
     (schema_registry $body:block) => {};
     (share_log $body:block) => {};

@@ -93,7 +93,17 @@ pub enum AppendError {
     #[error(
         "the topic is being migrated from another cluster and rejects produce requests until 'brokerctl migrate finish' is run"
     )]
-    Mirror,
+    Migrating,
+    /// The topic belongs to a mirror.
+    #[error(
+        "the topic is a read-only mirror of another cluster's topic: produce to that cluster, or see 'brokerctl mirror list'"
+    )]
+    Copy,
+    /// Another cluster's mirror has taken over the topic.
+    #[error(
+        "the topic is read-only because another cluster has taken it over: produce to that cluster, or see 'brokerctl mirror list'"
+    )]
+    Fenced,
     /// The marker comes from a fenced transaction coordinator.
     #[error(
         "transaction marker for producer {producer_id} has coordinator epoch {received}, which is older than {current}"
@@ -141,7 +151,7 @@ impl AppendError {
             Self::InvalidProducerEpoch { .. } => ErrorCode::INVALID_PRODUCER_EPOCH,
             Self::InvalidTransactionState { .. } => ErrorCode::INVALID_TXN_STATE,
             Self::CoordinatorFenced { .. } => ErrorCode::TRANSACTION_COORDINATOR_FENCED,
-            Self::Mirror => ErrorCode::POLICY_VIOLATION,
+            Self::Migrating | Self::Copy | Self::Fenced => ErrorCode::POLICY_VIOLATION,
             // Not THROTTLING_QUOTA_EXCEEDED, which not every producer retries.
             Self::TooManyProducers { .. } => ErrorCode::KAFKA_STORAGE_ERROR,
             Self::Offline(_)

@@ -19,6 +19,7 @@
 //! | [`error`] | append and read errors |
 //! | `tier` | the tiering state of a log |
 //! | [`segment`], [`index`] | segment names, metadata and roll policy; sparse indexes |
+//! | `rollback` | limits compaction and uploads, so that a mirror can truncate the log |
 //! | `directory` | creating and deleting the partition directory |
 
 pub(crate) mod aborted;
@@ -34,6 +35,7 @@ pub(crate) mod read;
 pub(crate) mod recovery;
 pub(crate) mod repair;
 mod replica;
+mod rollback;
 pub mod segment;
 pub(crate) mod state;
 pub(crate) mod tail;

@@ -171,6 +171,8 @@ pub(crate) struct LogFields {
     pub stash: Option<Stash>,
     /// The checkpoint to preserve while the log is offline or being truncated.
     pub last_checkpoint: Option<Box<PartitionCheckpoint>>,
+    /// `None` unless the topic belongs to a mirror.
+    pub rollback: Option<Box<super::rollback::RollbackPoint>>,
 }
 
 /// The state of a log: read-only access to [`LogFields`], and the transitions that change them.
@@ -475,6 +477,12 @@ impl LogState {
             std::mem::replace(&mut self.log.leadership_epoch, leadership_epoch) != leadership_epoch;
         self.log.tier.take_if(|_| has_changed);
         has_changed
+    }
+
+    pub(crate) fn set_rollback_offset(&mut self, offset: Option<Offset>) {
+        let now = (self.high_watermark, self.last_stable_offset());
+        let point = self.log.rollback.as_deref().copied().unwrap_or_default();
+        self.log.rollback = offset.map(|offset| Box::new(point.moved(offset, now)));
     }
 
     pub(crate) fn set_config(&mut self, config: Rc<LogConfig>) {

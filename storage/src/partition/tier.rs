@@ -40,7 +40,8 @@ pub(crate) struct TieringState {
     /// a quorum recovery. The log serves no requests until it has been compared with the catalog.
     pub is_unverified: bool,
     pub cursors: Cursors,
-    /// Whether the log is being filled from a restore point, during which it serves no requests.
+    /// Whether the log is being filled from a restore point or truncated by a mirror, during which it serves
+    /// no requests.
     pub is_restoring: bool,
     /// See [`Cut`](super::Cut).
     pub upload_limit: std::rc::Weak<std::cell::Cell<Offset>>,
@@ -202,7 +203,7 @@ impl<D: Disk> PartitionLog<D> {
         self.inner.shared.notify_tiering(&state.config);
     }
 
-    /// Sets whether the log awaits a restore, according to the metadata.
+    /// Sets whether the log awaits a restore or a mirror's truncation, according to the metadata.
     pub fn set_restoring(&self, is_restoring: bool) {
         let mut state = self.inner.state.borrow_mut();
         if is_restoring || state.tier.is_some() {
@@ -335,7 +336,7 @@ impl<D: Disk> PartitionLog<D> {
         let stable_end = if state.config.planted.has(PlantedBug::UnstableRecordsUploaded) {
             state.high_watermark
         } else {
-            state.last_stable_offset()
+            state.irreversible_end()
         };
         let stable_end = state.upload_limit().map_or(stable_end, |limit| limit.min(stable_end));
         if tiering.copy_lag_ms == 0 || tiering.copy_lag_bytes == 0 {

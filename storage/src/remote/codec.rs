@@ -5,9 +5,10 @@
 //! ```
 //! Integers are big-endian, a bool is one byte, a list is a u32 count and its elements, and an option is a
 //! bool and its value. A struct is its fields in the order of its [`wire_struct!`](crate::wire_struct), and
-//! an enum is a u8 and the variant's fields.
+//! an enum is a u8 and the variant's fields. A map is a list of keys, each followed by its value.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
 
 use bytes::Bytes;
 use uuid::Uuid;
@@ -204,5 +205,29 @@ impl<T: Wire> Wire for VecDeque<T> {
 
     fn take(bytes: &mut &[u8]) -> Option<Self> {
         Vec::take(bytes).map(Into::into)
+    }
+}
+
+impl<K: Wire + Ord, V: Wire> Wire for BTreeMap<K, V> {
+    fn put(&self, out: &mut Vec<u8>) {
+        (self.len() as u32).put(out);
+        for (key, value) in self {
+            key.put(out);
+            value.put(out);
+        }
+    }
+
+    fn take(bytes: &mut &[u8]) -> Option<Self> {
+        (0..u32::take(bytes)?).map(|_| Some((K::take(bytes)?, V::take(bytes)?))).collect()
+    }
+}
+
+impl<T: Wire> Wire for Arc<T> {
+    fn put(&self, out: &mut Vec<u8>) {
+        T::put(self, out);
+    }
+
+    fn take(bytes: &mut &[u8]) -> Option<Self> {
+        T::take(bytes).map(Arc::new)
     }
 }

@@ -166,6 +166,35 @@ impl PartitionObjects<'_> {
         Ok(damage)
     }
 
+    /// Reads about `max_bytes` of one chunk, from the block that contains `offset`. Returns nothing if no
+    /// chunk ends after it.
+    pub async fn read(
+        &self,
+        manifest: &Manifest,
+        offset: Offset,
+        max_bytes: usize,
+    ) -> Result<Vec<Bytes>, RemoteError> {
+        let Some(mut chunk) = extents_from(&manifest.extents, offset).first().copied() else {
+            return Ok(Vec::new());
+        };
+        if chunk.is_page
+            && let Index::Page(page) = self.index(&chunk).await?
+        {
+            chunk = extents_from(&page.chunks, offset.max(chunk.start)).first().copied().unwrap_or(chunk);
+        }
+        let footer = self.footer(&chunk).await?;
+        let blocks @ [first, ..] = footer.blocks_from(offset) else { return Ok(Vec::new()) };
+        let fits =
+            |block: &Block| block.position + u64::from(block.bytes) - first.position <= max_bytes as u64;
+        let blocks = &blocks[..blocks.partition_point(fits).max(1)];
+        let intact: Vec<_> =
+            self.read_blocks(&chunk, blocks).await?.into_iter().map_while(|read| read).collect();
+        match intact.is_empty() {
+            true => Ok(vec![retry_on_damage(|| self.read_block(&chunk, first)).await?]),
+            false => Ok(intact),
+        }
+    }
+
     /// Reads consecutive blocks with one request. A block that fails its checksum yields `None`.
     async fn read_blocks(&self, chunk: &Extent, blocks: &[Block]) -> Result<Vec<Option<Bytes>>, RemoteError> {
         let lengths = blocks.iter().map(|block| block.bytes as usize).collect();

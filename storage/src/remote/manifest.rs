@@ -94,7 +94,7 @@ impl Page {
 /// The remote part of a partition.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Manifest {
-    /// A random id, renewed whenever tiering is enabled, and after a clone or restore.
+    /// A random id, renewed whenever tiering is enabled, and after a clone, restore or truncation.
     pub generation: u64,
     /// The generations from which objects were inherited. The manifest never deletes objects of unrelated
     /// generations.
@@ -182,6 +182,28 @@ impl Manifest {
             revision: 0,
             ..self.clone()
         }
+    }
+
+    /// The next revision, for a truncation. Its generation is derived from this one, so that a rebuild never
+    /// brings back removed records from unlisted chunks or from an earlier restore point.
+    pub fn after_truncation(&self) -> Self {
+        let Manifest { leader_epoch, writer, revision, .. } = *self;
+        Manifest {
+            leader_epoch,
+            writer,
+            revision: revision + 1,
+            ..self.descendant(self.truncated_generation())
+        }
+    }
+
+    /// Whether this manifest results from a truncation of `other`.
+    pub fn is_truncation_of(&self, other: &Manifest) -> bool {
+        self.generations().contains(&other.truncated_generation())
+    }
+
+    /// Keeps the tag of the tiering epoch.
+    fn truncated_generation(&self) -> u64 {
+        self.generation >> 32 << 32 | u64::from((self.generation as u32).wrapping_add(1))
     }
 
     /// Adds `generations` to the ancestors, so that the manifest may list their objects.

@@ -237,3 +237,12 @@ proptest! {
         prop_assert!(next.0 >= start + length);
     }
 }
+
+#[test]
+fn a_truncated_manifest_supersedes_its_predecessors_and_keeps_their_objects() {
+    let old = Manifest::new(Manifest::new_generation(2, u64::MAX), LeaderEpoch(1), Offset(0));
+    let twice = old.after_truncation().after_truncation();
+    assert!(twice.is_truncation_of(&old) && twice.generations().contains(&old.generation));
+    assert!(Manifest::matches_epoch(twice.generation, 2));
+    assert!(!twice.is_truncation_of(&twice) && !old.descendant(7).is_truncation_of(&old));
+}

@@ -21,7 +21,9 @@ impl<D: Disk> ShardStore<D> {
         let logs = self.shared.logs.borrow();
         let unstable = logs.iter().flatten().filter_map(|log| {
             let state = log.state.borrow();
-            let open_since_ms = state.transactions.as_ref()?.open_since_ms();
+            // A copied transaction stays open for as long as its mirror is paused or behind.
+            let is_local = state.config.access != crate::config::WriteAccess::Copy;
+            let open_since_ms = state.transactions.as_ref()?.open_since_ms().filter(|_| is_local);
             let last_stable_offset_lag = state.high_watermark.0 - state.last_stable_offset().0;
             let is_unstable = state.is_online() && (open_since_ms.is_some() || last_stable_offset_lag > 0);
             is_unstable.then_some(UnstablePartition { id: log.id, open_since_ms, last_stable_offset_lag })

@@ -219,6 +219,8 @@ const TESTS = {
   "quorum, transactions, users and ACLs are shown": async (page) => {
     await go(page, "quorum");
     await text(page, "voter");
+    await go(page, "mirrors");
+    await page.getByText("This cluster has no mirrors.").waitFor();
     await go(page, "transactions");
     await page.getByText("No transactional IDs found.").waitFor();
     await button(page, "Find hanging transactions");
@@ -311,7 +313,7 @@ const PAGES = {
   overview: "", topics: "topics", records: "topics/letters", open: "topics/documents?from=oldest", partitions: "topics/letters/partitions", configs: "topics/letters/configs",
   queue: `groups?id=${encodeURIComponent(QUEUE)}`,
   groups: "groups", group: `groups?id=${encodeURIComponent(MARKUP)}`, transactions: "transactions", connections: "connections",
-  clients: "clients", quorum: "quorum", users: "users", znodes: "znodes",
+  clients: "clients", mirrors: "mirrors", quorum: "quorum", users: "users", znodes: "znodes",
 };
 
 /** No page is wider than its window. */

@@ -109,7 +109,7 @@ const STEPS = {
       await go(hash);
       await page.waitForLoadState("networkidle");
     }
-    for (const hash of ["brokers", "users", "quorum", "znodes", "clients", "connections", "topics/__consumer_offsets/partitions", "schemas?id=3"]) {
+    for (const hash of ["brokers", "users", "quorum", "mirrors", "znodes", "clients", "connections", "topics/__consumer_offsets/partitions", "schemas?id=3"]) {
       await go(hash);
       await sees(/permission|authoriz|super\.users/i);
     }

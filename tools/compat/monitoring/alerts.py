@@ -74,6 +74,11 @@ FIRING: dict[str, dict[str, str]] = {
     "ShareStateFails": {"broker_share_state_failures_total": GROWING},
     "UnprocessedRecordsDeleted": {'broker_share_records_total{event="deleted"}': GROWING},
     "TransactionsLate": {f"{REPLICAS}_partitions_with_late_transactions_count": ONE},
+    "MirrorBothWritable": {'broker_mirror_problems{mirror="dr",kind="both_writable"}': ONE},
+    "MirrorDiverged": {'broker_mirror_problems{mirror="dr",kind="diverged"}': ONE},
+    "MirrorFails": {'broker_mirror_problems{mirror="dr",kind="source"}': ONE},
+    "MirrorFallsBehind": {'broker_mirror_lag_records{mirror="dr",topic="orders"}': f"20000+10x{MINUTES}"},
+    "MirrorStalled": {'broker_mirror_state{mirror="dr",state="paused"}': ONE},
     "NoActiveController": {f"{CONTROLLER}_active_controller_count": ZERO},
     "PartitionsWithoutLeader": {f"{CONTROLLER}_offline_partitions_count": ONE},
     "TooFewInSync": {f"{REPLICAS}_under_min_isr_partition_count": ONE},
@@ -93,6 +98,9 @@ FIRING: dict[str, dict[str, str]] = {
 # The same series, as they are where nothing is wrong.
 HEALTHY: dict[str, str] = {
     "up": ONE,
+    'broker_mirror_problems{mirror="dr",kind="notice"}': ONE,
+    'broker_mirror_state{mirror="dr",state="mirroring"}': ONE,
+    'broker_mirror_lag_records{mirror="dr",topic="orders"}': f"900000-100x{MINUTES}",
     'broker_share_records_total{event="accepted"}': GROWING,
     # Retries during a failover, five minutes before the evaluation.
     "broker_share_dead_letter_failures_total": f"0+0x{MINUTES - 16} 9+0x15",

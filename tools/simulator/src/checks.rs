@@ -106,7 +106,7 @@ impl World {
     }
 
     fn incomplete_electable_replica(&self, id: TopicIdPartition, from: Offset) -> Option<(BrokerId, String)> {
-        let history = self.oracle.history(id)?;
+        let history = self.oracle.history(id).filter(|_| !self.oracle.is_losing_tail(id))?;
         let topic = self.oracle.committed_image.topic_by_id(id.topic_id)?;
         let partition = topic.partition(id.partition)?;
         for candidate in partition.complete_replicas() {

@@ -60,6 +60,19 @@ impl CompactionModel {
         })
     }
 
+    /// Whether compaction may remove a record of `batch`.
+    pub(crate) fn may_remove(
+        &self,
+        batch: &StoredBatch,
+        offset: Offset,
+        key: Option<&[u8]>,
+        value: Option<&[u8]>,
+    ) -> bool {
+        value.is_none()
+            || self.aborted.contains(&batch.span.base_offset)
+            || self.latest.get(key.unwrap_or_default()).is_some_and(|latest| *latest > offset)
+    }
+
     /// Whether compaction may reduce `batch` to `retained`.
     pub(crate) fn is_valid_compaction(&self, batch: &StoredBatch, retained: Option<&StoredBatch>) -> bool {
         let view = batch.view();
@@ -71,13 +84,10 @@ impl CompactionModel {
             .iter()
             .flat_map(|retained| RecordIter::new(retained, retained.payload()).flatten())
             .collect();
-        let is_superseded =
-            |offset, key: &[u8]| self.latest.get(key).is_some_and(|latest| *latest > Offset(offset));
         RecordIter::new(&view, view.payload()).flatten().all(|record| {
-            let key = record.key.unwrap_or_default();
             match retained.iter().find(|retained| retained.offset == record.offset) {
                 Some(retained) => (retained.key, retained.value) == (record.key, record.value),
-                None => record.value.is_none() || is_superseded(record.offset, key),
+                None => self.may_remove(batch, Offset(record.offset), record.key, record.value),
             }
         })
     }

@@ -19,8 +19,28 @@ pub(crate) struct AcknowledgedBatch {
     pub(super) base_offset: Offset,
 }
 
+/// A truncation of committed records, which only a run with two clusters has.
+#[derive(Debug)]
+pub(crate) struct Rewind {
+    /// The batches of earlier epochs from `end` on are discarded.
+    pub(super) epoch: LeaderEpoch,
+    pub(super) end: Offset,
+    /// The whole log before the truncation.
+    pub(super) batches: Vec<StoredBatch>,
+}
+
+impl Rewind {
+    /// Whether a log still has discarded batches.
+    pub(super) fn is_pending_in(&self, content: &LogContent) -> bool {
+        content.batches_from(self.end).first().is_some_and(|batch| batch.span.leader_epoch < self.epoch)
+    }
+}
+
 #[derive(Debug, Default)]
 pub(crate) struct History {
+    /// The offset at which the log has restarted, or 0.
+    pub(super) start: Offset,
+    pub(super) rewinds: Vec<Rewind>,
     /// Every batch that has ever been below a replica's high watermark.
     pub(super) committed: Vec<StoredBatch>,
     /// The leader epoch in which each batch of `committed` was first exposed.
@@ -44,7 +64,17 @@ pub(crate) struct History {
 impl History {
     /// The end offset of the committed batches.
     pub(crate) fn end(&self) -> Offset {
-        self.committed.last().map_or(Offset::ZERO, |batch| batch.span.end_offset)
+        self.committed.last().map_or(self.start, |batch| batch.span.end_offset)
+    }
+
+    /// The log before each rewind, and the current one.
+    pub(super) fn versions(&self) -> impl Iterator<Item = &[StoredBatch]> {
+        self.rewinds.iter().map(|rewind| &rewind.batches[..]).chain([&self.committed[..]])
+    }
+
+    /// Whether the log was rewound in `epoch` or later.
+    pub(super) fn is_rewound_in(&self, epoch: LeaderEpoch) -> bool {
+        self.rewinds.last().is_some_and(|rewind| rewind.epoch >= epoch)
     }
 
     /// The committed batches that end after `offset`.

@@ -18,6 +18,7 @@
 //! | `compaction`, `ownership`, `queues`, `schemas` | The invariants of compaction, groups and schemas |
 //! | `streams`, `transactions`, `znodes` | The invariants of streams groups, transactions and znodes |
 //! | `tiering` | The bucket, its restore points, and the restore that ends a run |
+//! | `mirroring` | Two clusters, the link and the switches between them, and their invariants |
 //! | `trace`, `random` | The trace of a run; the seeded random number generator |
 //! | [`cli`] | The command line |
 
@@ -30,6 +31,7 @@ mod data_loss;
 mod faults;
 mod history;
 mod message;
+mod mirroring;
 mod network;
 mod oracle;
 mod ownership;

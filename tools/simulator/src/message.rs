@@ -86,6 +86,8 @@ pub(crate) enum AdminCommand {
     CreateTopics(Vec<NewTopic>),
     /// Sets `min.insync.replicas` of a topic.
     SetMinInsync(String, usize),
+    /// Sets `remote.storage.enable` of a topic.
+    EnableTiering(String),
     /// Reassigns a partition. `None` cancels the reassignment.
     Reassign(TopicIdPartition, Option<Vec<BrokerId>>),
     /// Elects the preferred leader.

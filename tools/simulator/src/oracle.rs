@@ -42,6 +42,8 @@ pub(crate) struct Oracle {
 
     /// Set if the data topics are tiered.
     pub tiering: Option<super::tiering::TieringProfile>,
+    /// Set if the run has two clusters.
+    pub mirroring: Option<super::mirroring::MirrorModel>,
     /// The manifests that the catalogs have committed.
     pub manifests: super::tiering::Manifests,
     /// Set before the faults that may destroy committed records of internal topics. Afterwards, only the
@@ -78,6 +80,7 @@ impl Oracle {
             groups: BTreeMap::new(),
             transactions: Transactions::default(),
             tiering: None,
+            mirroring: None,
             idle_producers: BTreeSet::new(),
             manifests: Default::default(),
             checks_only_bucket: false,
@@ -113,9 +116,14 @@ impl Oracle {
         self.histories.get(&id)
     }
 
+    pub(crate) fn history_mut(&mut self, id: TopicIdPartition) -> &mut History {
+        self.histories.entry(id).or_default()
+    }
+
     /// Whether a replica may lack committed records because they are in the bucket.
     pub(crate) fn is_tiered(&self, id: TopicIdPartition) -> bool {
-        self.tiering.is_some() && !is_internal(&self.committed_image, id)
+        let topic = self.committed_image.topic_by_id(id.topic_id);
+        self.tiering.is_some() && topic.is_none_or(|topic| topic.is_tiered())
     }
 
     /// The partition that stores the znode tree.
@@ -152,6 +160,9 @@ impl Oracle {
                 self.fail(None, error.to_string());
             }
             self.on_metadata_record(record);
+        }
+        if self.mirroring.is_some() {
+            self.on_mirror_records(&records);
         }
     }
 
@@ -224,7 +235,8 @@ impl Oracle {
         let is_compacted = self
             .committed_image
             .topic_by_id(id.topic_id)
-            .is_some_and(|topic| topic.configs.contains_key(super::message::CLEANUP_POLICY));
+            .and_then(|topic| topic.configs.get(super::message::CLEANUP_POLICY))
+            .is_some_and(|policy| policy == super::message::COMPACT);
         let is_at_local_start = self.is_tiered(id) && high_watermark <= content.start();
         let has_transaction_states = self
             .committed_image
@@ -235,7 +247,12 @@ impl Oracle {
             .topic(coord::names::REMOTE_LOGS_TOPIC)
             .is_some_and(|topic| topic.id == id.topic_id);
         let has_znodes = self.znodes_partition() == Some(id);
+        let unsequenced: Vec<Offset> = (content.batches_from(from).iter())
+            .filter(|batch| !self.has_current_producer(batch))
+            .map(|batch| batch.span.base_offset)
+            .collect();
         let history = self.histories.entry(id).or_default();
+        let first_new = history.committed.len();
         if is_compacted && history.compaction.is_none() {
             history.compaction = Some(CompactionModel::default());
         }
@@ -257,7 +274,9 @@ impl Oracle {
         let mut added = 0;
         for batch in exposed {
             if batch.span.base_offset >= history.end() {
-                if let Err(text) = history.check_sequence(batch) {
+                if !unsequenced.contains(&batch.span.base_offset)
+                    && let Err(text) = history.check_sequence(batch)
+                {
                     problem = Some(format!("broker {node}: {text}"));
                 }
                 self.pending_checks
@@ -291,6 +310,9 @@ impl Oracle {
             }
         }
         self.count("batches committed", added);
+        if self.mirroring.is_some() && added > 0 {
+            self.observe_committed(id, first_new);
+        }
         if let Some(text) = problem {
             self.fail(Some(id), text);
         }
@@ -603,8 +625,4 @@ impl Oracle {
             self.fail(Some(id), text);
         }
     }
-}
-
-fn is_internal(image: &MetadataImage, id: TopicIdPartition) -> bool {
-    image.topic_by_id(id.topic_id).is_some_and(|topic| topic.is_internal())
 }

@@ -5,8 +5,9 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use storage::TopicIdPartition;
 
+use super::mirroring::Pair;
 use super::oracle::Violation;
-use super::settings::{self, Settings};
+use super::settings::{self, Settings, Workload};
 use super::trace::Trace;
 use super::world::World;
 
@@ -32,22 +33,26 @@ pub struct Report {
 
 /// Runs a seed: a phase with faults, a phase without, and the final checks.
 pub fn run(seed: u64, settings: Settings) -> Report {
-    let mut world = World::new(seed, settings);
+    let (mut world, names, panic) = if settings.workload == Some(Workload::Mirroring) {
+        let mut pair = Pair::new(seed, settings);
+        let panic = catch_unwind(AssertUnwindSafe(|| pair.drive())).err();
+        let names = pair.worlds.iter().flat_map(World::partition_names).collect();
+        (pair.into_world(), names, panic)
+    } else {
+        let mut world = World::new(seed, settings);
+        let panic = catch_unwind(AssertUnwindSafe(|| world.drive())).err();
+        let names = world.partition_names().collect();
+        (world, names, panic)
+    };
     // A failed assertion is reported like any other violation.
-    if let Err(panic) = catch_unwind(AssertUnwindSafe(|| world.drive())) {
+    if let Some(panic) = panic {
         let text = panic.downcast_ref::<String>().map(String::as_str);
         let text = text.or(panic.downcast_ref::<&str>().copied()).unwrap_or("no message");
         world.oracle.fail_unconditionally(format!("panicked: {text}"));
     }
-    let topics = world.oracle.committed_image.topics();
-    let names = topics.flat_map(|topic| {
-        topic.indexed_partitions().map(move |(index, _)| {
-            (TopicIdPartition::new(topic.id, index), format!("{}-{index}", topic.name))
-        })
-    });
     Report {
         seed,
-        names: names.collect(),
+        names,
         violation: world.oracle.violation.take(),
         hash: world.trace.hash(),
         simulated_us: world.now_us,
@@ -58,6 +63,14 @@ pub fn run(seed: u64, settings: Settings) -> Report {
 }
 
 impl World {
+    fn partition_names(&self) -> impl Iterator<Item = (TopicIdPartition, String)> {
+        self.oracle.committed_image.topics().flat_map(|topic| {
+            topic.indexed_partitions().map(move |(index, _)| {
+                (TopicIdPartition::new(topic.id, index), format!("{}-{index}", topic.name))
+            })
+        })
+    }
+
     fn drive(&mut self) {
         while self.events_done < self.settings.steps && self.oracle.violation.is_none() {
             self.step();

@@ -19,6 +19,8 @@ pub enum Workload {
     Tiering,
     /// Nodes that change the schema registry. Never chosen at random.
     Schemas,
+    /// Two clusters, which mirror each other in turn. Never chosen at random.
+    Mirroring,
 }
 
 impl Workload {
@@ -35,6 +37,7 @@ impl Workload {
                 Workload::Groups
             }
             coord::planted::PlantedBug::SchemaAppendUnchecked => Workload::Schemas,
+            _ if bug.affects_mirroring() => Workload::Mirroring,
             _ if bug.affects_tiering() => Workload::Tiering,
             _ if bug.affects_share_groups() => Workload::Queues,
             _ if bug.affects_znodes() => Workload::Znodes,
@@ -135,5 +138,7 @@ pub(crate) const TRANSACTION_MAX_TIMEOUT_MS: i32 = 10_000;
 pub(crate) const EXPIRATION_CHECK_MS: i64 = 3_000;
 /// How long a client waits for a response.
 pub(crate) const REQUEST_TIMEOUT_US: u64 = 600_000;
+/// The unit of the intervals and timeouts of mirrors.
+pub(crate) const MIRROR_TICK: Duration = Duration::from_millis(100);
 /// `zookeeper_tick_ms`
 pub(crate) const ZOOKEEPER_TICK_MS: i32 = 200;

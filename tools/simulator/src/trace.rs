@@ -25,13 +25,15 @@ pub struct Trace {
     hash: u64,
     /// The virtual time with which lines are stamped.
     pub now_us: u64,
+    /// Names the cluster that lines are about, if there are two.
+    pub prefix: &'static str,
     lines: Option<Vec<Line>>,
 }
 
 impl Trace {
     /// Unless `keeps_lines` is set, only the hash is computed.
     pub fn new(keeps_lines: bool) -> Self {
-        Trace { hash: 0, now_us: 0, lines: keeps_lines.then(Vec::new) }
+        Trace { hash: 0, now_us: 0, prefix: "", lines: keeps_lines.then(Vec::new) }
     }
 
     /// Mixes a number into the hash.
@@ -56,7 +58,7 @@ impl Trace {
 
     fn push(&mut self, partition: Option<TopicIdPartition>, text: impl FnOnce() -> String) {
         if let Some(lines) = &mut self.lines {
-            lines.push(Line { at_us: self.now_us, partition, text: text() });
+            lines.push(Line { at_us: self.now_us, partition, text: format!("{}{}", self.prefix, text()) });
         }
     }
 

@@ -20,6 +20,9 @@ use super::shard::StoredBatch;
 /// The group id of a transactor is this prefix followed by its number.
 pub(crate) const GROUP_PREFIX: &str = "copiers-";
 
+/// The instances of transactors that start together have numbers in one range of this size.
+pub(crate) const INSTANCES_PER_GENERATION: u32 = 1_000;
+
 /// Identifies one transaction within a run.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct TransactionId {
@@ -79,7 +82,8 @@ struct OpenTransaction {
     start: Offset,
     producer: Producer,
     end: Offset,
-    work: Work,
+    /// `None` while a mirror has copied only batches that compaction has emptied.
+    work: Option<Work>,
     /// Whether the transaction commits the group's offset in this partition.
     has_offset: bool,
     batches: Vec<Offset>,
@@ -143,6 +147,8 @@ pub(crate) struct Transactions {
     transactors: BTreeMap<u32, TransactorState>,
     /// The latest state of each transactional id in the committed part of `__transaction_state`.
     states: BTreeMap<String, Transaction>,
+    /// With two clusters: the generations of transactors that have run here since this cluster took over.
+    local_generations: Option<BTreeSet<u32>>,
 }
 
 impl Transactions {
@@ -159,8 +165,11 @@ impl Transactions {
                 result = self.on_marker(&open, marker);
             }
         } else if view.is_transactional() {
-            let (work, has_offset) =
-                Work::from_batch(batch).ok_or("a transactional batch of no known transaction")?;
+            let (work, has_offset) = match Work::from_batch(batch) {
+                Some((work, has_offset)) => (Some(work), has_offset),
+                None if self.local_generations.is_some() && view.record_count() == 0 => (None, false),
+                None => return Err("a transactional batch of no known transaction".to_owned()),
+            };
             let base_offset = batch.span.base_offset;
             let open = partition.open.entry(producer.id).or_insert_with(|| OpenTransaction {
                 start: base_offset,
@@ -173,7 +182,8 @@ impl Transactions {
             open.batches.push(base_offset);
             open.end = batch.span.end_offset;
             open.has_offset |= has_offset;
-            if (open.producer, open.work) != (producer, work) {
+            open.work = open.work.or(work);
+            if open.producer != producer || work.is_some() && open.work != work {
                 result = Err(format!("{work:?} of {producer:?} is merged into {open:?}"));
             }
         } else if !view.has_producer_id() {
@@ -218,19 +228,25 @@ impl Transactions {
     fn apply_offset_commits(&mut self, id: TopicIdPartition, batch: &StoredBatch) {
         let view = batch.view();
         for record in RecordIter::new(&view, view.payload()).flatten() {
-            let Some(Ok(GroupRecord::OffsetCommit(key, Some(value)))) =
+            let Some(Ok(GroupRecord::OffsetCommit(key, value))) =
                 record.key.map(|key| GroupRecord::decode(key, record.value))
             else {
                 continue;
             };
             let number = key.group.strip_prefix(GROUP_PREFIX).and_then(|number| number.parse().ok());
-            let Some(number) = number else { continue };
+            // Only a consistent failover removes offsets.
+            let Some(number) = number.filter(|_| value.is_some() || self.local_generations.is_some()) else {
+                continue;
+            };
             let transactor = self.transactors.entry(number).or_default();
             transactor.alternative_positions.insert(transactor.position());
-            transactor.positions.push(value.offset);
+            transactor.positions.push(value.map_or(0, |value| value.offset));
             for open in self.partitions.entry(id).or_default().open.values_mut() {
-                if open.work.transaction.transactor == number && std::mem::take(&mut open.has_offset) {
-                    transactor.alternative_positions.insert(open.work.to);
+                if let Some(work) = open.work
+                    && work.transaction.transactor == number
+                    && std::mem::take(&mut open.has_offset)
+                {
+                    transactor.alternative_positions.insert(work.to);
                 }
             }
         }
@@ -240,14 +256,20 @@ impl Transactions {
     fn on_marker(&mut self, open: &OpenTransaction, marker: EndTxnMarker) -> Result<(), String> {
         // A restore writes its markers before any producer initializes, even if they are exposed later.
         let (is_committed, is_restored) = (marker.committed, marker.coordinator_epoch == i32::MAX);
-        let Work { transaction, from, to } = open.work;
+        let Some(work @ Work { transaction, from, to }) = open.work else { return Ok(()) };
+        if !self.is_local(work) {
+            // A failover may tear the transaction. `mirroring::checks` covers the switches that must not.
+            let transactor = self.transactors.entry(transaction.transactor).or_default();
+            transactor.positions.extend((is_committed && open.has_offset).then_some(to));
+            return Ok(());
+        }
         let status = self.statuses.entry(transaction).or_default();
         let recorded = *status.is_committed.get_or_insert(is_committed);
         if recorded != is_committed {
-            return Err(format!("{:?} is committed in one partition, and aborted in another", open.work));
+            return Err(format!("{work:?} is committed in one partition, and aborted in another"));
         }
         if status.reported.is_some_and(|reported| reported != is_committed) {
-            return Err(format!("{:?} has a different outcome than its producer received", open.work));
+            return Err(format!("{work:?} has a different outcome than its producer received"));
         }
         if !is_committed {
             return Ok(());
@@ -257,18 +279,15 @@ impl Transactions {
             && !is_restored
         {
             return Err(format!(
-                "{:?} is committed for {:?} after {:?} was initialized",
-                open.work, open.producer, transactor.latest_producer
+                "{work:?} is committed for {:?} after {:?} was initialized",
+                open.producer, transactor.latest_producer
             ));
         }
         if open.has_offset {
             let position = transactor.position();
             let skips = from > position && transactor.input_starts.contains(&from);
             if from != position && !skips && !transactor.alternative_positions.contains(&from) {
-                return Err(format!(
-                    "{:?} is committed, but its input was processed up to {position}",
-                    open.work
-                ));
+                return Err(format!("{work:?} is committed, but its input was processed up to {position}"));
             }
             transactor.alternative_positions.clear();
             transactor.positions.push(to);
@@ -276,13 +295,50 @@ impl Transactions {
         Ok(())
     }
 
+    /// Whether a transaction has run in this cluster since it last took over.
+    pub(crate) fn is_local(&self, work: Work) -> bool {
+        let generation = work.transaction.instance / INSTANCES_PER_GENERATION;
+        self.local_generations.as_ref().is_none_or(|generations| generations.contains(&generation))
+    }
+
+    /// Starts to check a generation of transactors, which must continue at their groups' offsets.
+    pub(crate) fn add_local_generation(&mut self, generation: u32) {
+        self.local_generations.get_or_insert_default().insert(generation);
+        self.transactors.values_mut().for_each(|transactor| transactor.alternative_positions.clear());
+    }
+
+    /// Stops checking this cluster's transactions, because its topics have become copies.
+    pub(crate) fn end_local_transactions(&mut self) {
+        self.local_generations = Some(BTreeSet::new());
+        self.statuses.clear();
+    }
+
+    /// Replaces a partition's state with that after `batches`, which were checked before.
+    pub(crate) fn rebuild(&mut self, id: TopicIdPartition, batches: &[StoredBatch]) {
+        let mut rebuilt =
+            Transactions { local_generations: Some(BTreeSet::new()), ..Transactions::default() };
+        batches.iter().for_each(|batch| drop(rebuilt.on_committed(id, batch)));
+        self.partitions.insert(id, rebuilt.partitions.remove(&id).unwrap_or_default());
+    }
+
+    /// Whether the transactional batch at `offset` was committed, or `None` if it has no marker.
+    pub(crate) fn outcome(&self, id: TopicIdPartition, offset: Offset) -> Option<bool> {
+        self.partitions.get(&id)?.outcomes.get(&offset).copied()
+    }
+
+    /// The start of the first open transaction with records from `from` on.
+    pub(crate) fn first_open(&self, id: TopicIdPartition, from: Offset) -> Option<Offset> {
+        self.partitions.get(&id)?.open.values().filter(|open| open.end > from).map(|open| open.start).min()
+    }
+
+    /// The committed input position of a transactor.
+    pub(crate) fn position(&self, transactor: u32) -> i64 {
+        self.transactors.get(&transactor).map_or(0, TransactorState::position)
+    }
+
     /// Whether the batch is non-transactional or belongs to a committed transaction.
     pub(crate) fn is_visible(&self, id: TopicIdPartition, batch: &StoredBatch) -> bool {
-        !batch.view().is_transactional()
-            || self
-                .partitions
-                .get(&id)
-                .is_some_and(|partition| partition.outcomes.get(&batch.span.base_offset) == Some(&true))
+        !batch.view().is_transactional() || self.outcome(id, batch.span.base_offset) == Some(true)
     }
 
     /// Copies the input start offsets from the model of the lost cluster to that of the restored one.

@@ -12,6 +12,7 @@ use super::client::{
 };
 use super::faults::{Fault, Profile};
 use super::message::{Address, LinkMessage, Message, OffsetSpec};
+use super::mirroring::{Call, Target};
 use super::network::{MessageId, Network, SendOutcome};
 use super::oracle::Oracle;
 use super::process::{Action, Clock, Env, Input, Process};
@@ -31,6 +32,8 @@ pub(super) enum Event {
     ToProcess { from: Address, to: BrokerId, incarnation: u64, message: Message },
     /// A message arrives at a client.
     ToClient { to: usize, message: Message },
+    /// A call from the other cluster arrives.
+    Call { node: usize, call: Call },
     /// A broker's periodic timer fires.
     Tick { node: usize, incarnation: u64 },
     /// A timer of one of a shard's tasks fires.
@@ -99,6 +102,8 @@ pub(crate) struct World {
     pub(super) bucket: Option<SimBucket>,
     pub(super) predecessor: Option<Box<Predecessor>>,
     pub(super) cluster_copy: Option<Box<ClusterCopy>>,
+    /// The calls that have yet to be sent to the other cluster.
+    pub(super) calls: Vec<(Target, Call)>,
 }
 
 impl World {
@@ -147,6 +152,7 @@ impl World {
             bucket,
             predecessor: None,
             cluster_copy: None,
+            calls: Vec::new(),
             events: BTreeMap::new(),
             next_event: 0,
             nodes,
@@ -192,6 +198,10 @@ impl World {
             profile.deletes_records,
             workload,
         )));
+        if workload == Workload::Mirroring {
+            // The other clients come and go with the switches.
+            return self.schedule(100_000, Event::ClientTick { client: 0 });
+        }
         for number in 0..4 {
             self.clients.push(Client::Producer(Producer::new(
                 1_000 + i64::from(first_id) + number as i64,
@@ -210,7 +220,7 @@ impl World {
                 .map(|number| Client::OffsetCommitter(OffsetCommitter::new(number))),
         );
         match workload {
-            Workload::Transactions | Workload::Queues | Workload::Tiering => {
+            Workload::Transactions | Workload::Queues | Workload::Tiering | Workload::Mirroring => {
                 for number in 0..3 {
                     let version = if self.random.one_in(2) { 2 } else { 0 };
                     self.clients.push(Client::Transactor(Transactor::new(number, version, first_id)));
@@ -242,6 +252,13 @@ impl World {
         }
     }
 
+    /// Starts a client in a running cluster.
+    pub(super) fn add_client(&mut self, client: Client) {
+        let at_us = self.now_us + self.random.between(1_000, 100_000);
+        self.schedule(at_us, Event::ClientTick { client: self.clients.len() });
+        self.clients.push(client);
+    }
+
     /// Discards all scheduled events, including the clients' ticks, and starts all nodes of a stopped cluster
     /// at `now_us`.
     pub(super) fn restart_without_clients(&mut self, now_us: u64) {
@@ -253,6 +270,10 @@ impl World {
     pub(super) fn schedule(&mut self, at_us: u64, event: Event) {
         self.next_event += 1;
         self.events.insert((at_us.max(self.now_us), self.next_event), event);
+    }
+
+    pub(super) fn next_event_us(&self) -> u64 {
+        self.events.first_key_value().map_or(u64::MAX, |((at_us, _), _)| *at_us)
     }
 
     /// Advances time to the next event, and processes it.
@@ -297,7 +318,7 @@ impl World {
     fn paused_target(&self, event: &Event) -> Option<usize> {
         let node = match event {
             Event::PeerMessage { to, .. } | Event::ToProcess { to, .. } => to.0 as usize,
-            Event::Tick { node, .. } | Event::ShardTimer { node, .. } => *node,
+            Event::Tick { node, .. } | Event::ShardTimer { node, .. } | Event::Call { node, .. } => *node,
             _ => return None,
         };
         let Node { paused_until_us, postponed, .. } = &self.nodes[node];
@@ -342,6 +363,7 @@ impl World {
                     self.break_connection(a, b, None);
                 }
             }
+            Event::Call { node, call } => self.deliver_input(node, Input::Call(call)),
             Event::Resume { node } => self.resume(node),
             Event::Connect { a, b } => self.connect(a, b),
             Event::ClientTick { client } => {
@@ -418,6 +440,7 @@ impl World {
                     let at_us = self.client_arrival_us(Address::Broker(from), Address::Client(to));
                     self.schedule(at_us, Event::ToClient { to, message });
                 }
+                Action::Call(target, call) => self.calls.push((target, call)),
                 Action::Exit(reason) => {
                     self.trace.note(|| format!("broker {from} exits: {reason}"));
                     self.crash(index);
@@ -610,6 +633,7 @@ impl Event {
             Event::ToProcess { to, .. } => 2 | (to.0 as u64) << 4,
             Event::ToClient { to, .. } => 3 | (*to as u64) << 4,
             Event::Tick { node, .. } => 4 | (*node as u64) << 4,
+            Event::Call { node, .. } => 5 | (*node as u64) << 4,
             Event::ConnectionTimeout { .. } => 7,
             Event::Connect { .. } => 8,
             Event::ClientTick { client } => 9 | (*client as u64) << 4,

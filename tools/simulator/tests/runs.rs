@@ -135,6 +135,29 @@ fn a_tiered_run_boots_a_copy_of_its_cluster() {
     assert_eq!(report.map(|report| report.violation), Some(None));
 }
 
+#[test]
+fn mirroring_runs_are_deterministic_and_switch_in_every_way() {
+    let mirrored = |seed| run(seed, Settings { workload: Some(Workload::Mirroring), ..settings(seed) });
+    let reports: Vec<_> = (0..SEEDS / 2).map(mirrored).collect();
+    for report in &reports {
+        assert_eq!(report.violation, None, "seed {}", report.seed);
+    }
+    for counter in [
+        "batches copied",
+        "group offsets copied",
+        "source tails lost",
+        "diverged partitions",
+        "mirrored logs truncated",
+        "mirrored logs restarted",
+        "promotions",
+        "failovers",
+        "consistent failovers",
+    ] {
+        assert!(reports.iter().any(|report| report.counts.get(counter) > Some(&0)), "{counter}");
+    }
+    assert_eq!(fingerprint(&reports[0]), fingerprint(&mirrored(0)));
+}
+
 mod planted {
     use coord::planted::PlantedBug;
 
@@ -201,6 +224,11 @@ mod planted {
     #[test]
     fn a_registry_without_compare_and_set_is_detected() {
         assert_detected(|bug| Workload::for_bug(bug) == Workload::Schemas);
+    }
+
+    #[test]
+    fn mirroring_bugs_are_detected() {
+        assert_detected(PlantedBug::affects_mirroring);
     }
 
     fn assert_detected(is_selected: impl Fn(PlantedBug) -> bool) {

@@ -32,10 +32,11 @@ pub(crate) async fn overview(operator: Operator<'_>) -> Result<Response, Respons
     let view = operator.view().await?;
     let info = &operator.admin.broker;
     let observation = observe(operator, &view).await;
-    // A problem's text may name a topic, and that of a blocked queue a group.
+    // A problem's text may name a topic, and that of a blocked queue or a mirror a group.
     let sees_all = view.topics.iter().all(|topic| caller.may_describe_topic(&topic.name));
     let problem = |problem: Problem| {
-        let may_see = sees_all && (problem.kind != ProblemKind::QueueBlocked || caller.is_super_user());
+        let may_name_group = matches!(problem.kind, ProblemKind::QueueBlocked | ProblemKind::Mirror);
+        let may_see = sees_all && (!may_name_group || caller.is_super_user());
         let text = if may_see { problem.text } else { problem.kind.name().replace('_', " ") };
         json!({ "kind": problem.kind.name(), "text": text })
     };
@@ -121,6 +122,7 @@ async fn observe(operator: Operator<'_>, view: &MetadataView) -> Observation {
     .await;
     observation.reported.extend(rejections.into_iter().chain(tiering).flatten());
     observation.reported.extend(strays.into_iter().chain(queues).flatten());
+    observation.reported.extend(view.mirror_problems.iter().cloned());
     observation.lacks_controller = quorum.is_none();
     if let Some(quorum) = quorum {
         let members = quorum.members.iter().map(|member| Member {

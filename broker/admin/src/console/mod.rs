@@ -11,6 +11,7 @@ mod configs;
 mod connections;
 pub(crate) mod groups;
 mod list;
+mod mirrors;
 mod permissions;
 mod quorum;
 mod quotas;
@@ -146,6 +147,8 @@ fn route<'a>(operator: Operator<'a>, request: &'a mut Request, path: &'a [&'a st
         ("GET", ["group", "configs"]) => configs::describe_group(operator, request).boxed_local(),
         ("POST", ["group", "configs"]) => configs::alter_group(operator, request).boxed_local(),
         ("GET", ["quorum"]) => quorum::describe(operator).boxed_local(),
+        ("GET", ["mirrors"]) => mirrors::list(operator, request).boxed_local(),
+        ("GET", ["mirrors", name, "topics"]) => mirrors::topics(operator, request, name).boxed_local(),
         ("GET", ["transactions"]) => transactions::list(operator, request).boxed_local(),
         ("POST", ["transaction", "abort"]) => transactions::abort(operator, request).boxed_local(),
         ("GET", ["transactions", "hanging"]) => transactions::hanging::list(operator, request).boxed_local(),

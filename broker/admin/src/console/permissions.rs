@@ -10,7 +10,7 @@ use broker_http::http::{Request, Response};
 /// their own authorization.
 pub(crate) fn check(caller: &Caller, request: &Request, path: &[&str]) -> Result<(), Response> {
     match (request.method.as_str(), path) {
-        (_, ["cluster" | "history"]) => caller.require_on_cluster(Operation::Describe),
+        (_, ["cluster" | "history"] | ["mirrors", ..]) => caller.require_on_cluster(Operation::Describe),
         ("GET", ["client-metrics", ..]) => caller.require_on_cluster(Operation::DescribeConfigs),
         (_, ["client-metrics", ..]) => caller.require_on_cluster(Operation::AlterConfigs),
         // Znodes have ACLs of their own, and a transaction that the caller cannot see would seem to hang.

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use broker_config::kafka_names;
 use coord::CoordError;
+use coord::metadata::decide::mirrors::report_mirrors as decide_mirror_reports;
 use coord::metadata::decide::{
     AlterConfigs, AlterCredential, AlterQuotas, ClusterView, ConfigRules, CreatePartitions,
     CreatePartitionsReply, CreateTopicsOptions, CreateTopicsReply, CreatedTopic, CredentialOutcomes,
@@ -21,6 +22,7 @@ use coord::metadata::decide::{
     reassign_partitions as decide_reassign_partitions, set_replica_directory as decide_replica_directory,
     unregister_broker as decide_unregister_broker, update_features as decide_update_features,
 };
+use coord::metadata::mirror::LeaderReports;
 use coord::metadata::{DecideContext, Decision, MetadataImage, ReplicaCondition, ReplicaDirectory};
 use coord::quorum::MemberChange;
 use coord::replica::AlterPartition;
@@ -32,10 +34,12 @@ use protocol::messages::alter_partition::{AlterPartitionRequest, BrokerState, Pa
 use protocol::messages::create_topics::{
     CreatableTopic, CreatableTopicConfig, CreatableTopicResult, CreateTopicsRequest,
 };
+use protocol::messages::report_mirrors::ReportMirrorsRequest;
 use protocol::messages::report_replicas::{ReplicaReport, ReportReplicasRequest};
 use protocol::messages::set_replica_directory::SetReplicaDirectoryRequest;
 use storage::TopicIdPartition;
 use storage::data_dir::FormatVersion;
+use storage::remote::codec::Document;
 
 use super::control::{CONTROLLER_TIMEOUT, call_controller};
 use super::host::ControllerHost;
@@ -49,6 +53,7 @@ const CREATE_TOPICS_VERSION: i16 = 7;
 const ALLOCATE_PRODUCER_IDS_VERSION: i16 = 0;
 const ALTER_PARTITION_VERSION: i16 = 3;
 const REPORT_REPLICAS_VERSION: i16 = 0;
+const REPORT_MIRRORS_VERSION: i16 = 0;
 const SET_REPLICA_DIRECTORY_VERSION: i16 = 0;
 
 /// Runs a command on this node, which must be the active controller. Returns once the decision is committed
@@ -97,7 +102,8 @@ async fn wait_until_applied<H: ControllerHost>(shard: &Rc<H>, index: u64) {
     shard.mesh().call(CONTROLLER_SHARD, move |shard: &Rc<H>| shard.metadata().applied.wait_for(index)).await;
 }
 
-fn tiering_rules(shard: &impl DataHost) -> coord::metadata::decide::TieringRules {
+/// The settings that tiered topics are checked against.
+pub fn tiering_rules(shard: &impl DataHost) -> coord::metadata::decide::TieringRules {
     let defaults = coord::config::log_config(&Default::default(), &shard.live_config().topic_defaults);
     coord::metadata::decide::TieringRules {
         is_allowed: shard.config().allows_tiering(),
@@ -498,6 +504,28 @@ pub async fn report_replicas<H: ControllerHost>(
         ErrorCode(response.error_code)
     });
     check_error_code(call.await?.0)
+}
+
+/// Sends the reports of this broker's mirrored partitions to the active controller. Returns once all
+/// shards have applied the changes.
+pub(crate) async fn report_mirrors<H: ControllerHost>(
+    shard: &Rc<H>,
+    reports: LeaderReports,
+) -> Result<(), ControllerError> {
+    let sender = shard.broker_id();
+    if shard.controller_config().is_standalone() {
+        let decided =
+            submit(shard, move |image, context| Ok(decide_mirror_reports(image, sender, reports, context)));
+        return decided.await.map(drop);
+    }
+    let reports = Vec::from(reports.to_bytes()).into();
+    let request = ReportMirrorsRequest { broker_id: sender.0, reports, ..Default::default() };
+    let call = call_controller(shard, &request, REPORT_MIRRORS_VERSION, CONTROLLER_TIMEOUT, |response| {
+        ErrorCode(response.error_code)
+    });
+    let (error, index) = call.await?;
+    wait_until_applied(shard, index).await;
+    check_error_code(error)
 }
 
 /// Suspends or resumes a replica of this broker, unless its partition has changed since `partition_epoch`.

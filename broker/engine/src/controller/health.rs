@@ -39,5 +39,6 @@ pub fn problems(shard: &impl ControllerHost) -> Option<Vec<Problem>> {
     observation
         .reported
         .extend(full_disk_brokers.iter().map(|id| Problem::produce_rejected(id.0, "the disk is full")));
+    observation.reported.extend(Problem::of_mirrors(&image));
     Some(observation.problems())
 }

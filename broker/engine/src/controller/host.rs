@@ -130,7 +130,7 @@ pub trait ControllerHost: AppendHost + DialHost + HasMesh {
         frame: Bytes,
     ) -> LocalBoxFuture<'static, Option<Few<Bytes>>>;
 
-    /// Reports a step of the quorum. The simulator checks these; a broker ignores them.
+    /// Reports a step of the quorum. The simulator checks these, and a broker starts its mirrors on activation.
     fn on_quorum_event(&self, _event: QuorumEvent<'_>) {}
 }
 

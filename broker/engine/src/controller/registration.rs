@@ -1,6 +1,6 @@
 //! The active controller's handlers for requests that only nodes send: BrokerRegistration, BrokerHeartbeat,
-//! AllocateProducerIds, AlterPartition, UpdateRaftVoter, ReportReplicas, SetReplicaDirectory, and the empty
-//! CreateTopics of [`sync_metadata`](super::commands::sync_metadata).
+//! AllocateProducerIds, AlterPartition, UpdateRaftVoter, ReportReplicas, ReportMirrors, SetReplicaDirectory, and
+//! the empty CreateTopics of [`sync_metadata`](super::commands::sync_metadata).
 //!
 //! A broker that is not a voter becomes a learner (an observer in KRaft) before it is registered, so that it
 //! receives the log. Responses wait for the commit, but not for this node's own shards, which may still be
@@ -11,6 +11,7 @@ use std::rc::Rc;
 use broker_config::CORES_MAX;
 use broker_transport::cluster::CLUSTER_LISTENER;
 use coord::CoordError;
+use coord::metadata::decide::mirrors::report_mirrors;
 use coord::metadata::decide::{
     BrokerHeartbeat, FORMAT_VERSION, RegisterBroker, allocate_producer_ids, alter_partitions,
     broker_heartbeat, move_leaders_off_full_disks, reconcile_directories, register_cluster_broker,
@@ -32,12 +33,14 @@ use protocol::messages::alter_partition::{
 use protocol::messages::broker_heartbeat::{BrokerHeartbeatRequest, BrokerHeartbeatResponse};
 use protocol::messages::broker_registration::{BrokerRegistrationRequest, BrokerRegistrationResponse};
 use protocol::messages::create_topics::{CreateTopicsRequest, CreateTopicsResponse};
+use protocol::messages::report_mirrors::{ReportMirrorsRequest, ReportMirrorsResponse};
 use protocol::messages::report_replicas::{ReplicaReport, ReportReplicasRequest, ReportReplicasResponse};
 use protocol::messages::set_replica_directory::{SetReplicaDirectoryRequest, SetReplicaDirectoryResponse};
 use protocol::messages::update_raft_voter::{UpdateRaftVoterRequest, UpdateRaftVoterResponse};
 use protocol::{ApiKey, Decoder, ErrorCode, Message};
 use storage::TopicIdPartition;
 use storage::data_dir::FormatVersion;
+use storage::remote::codec::Document;
 use uuid::Uuid;
 
 use super::control::ControllerResponse;
@@ -63,6 +66,7 @@ pub(super) async fn handle<H: ControllerHost>(
         ApiKey::AlterPartition => Some(call.alter_partitions().await),
         ApiKey::UpdateRaftVoter => Some(call.update_voter().await),
         ApiKey::ReportReplicas => Some(call.report_replicas().await),
+        ApiKey::ReportMirrors => Some(call.report_mirrors().await),
         ApiKey::SetReplicaDirectory => Some(call.set_replica_directory().await),
         ApiKey::CreateTopics if call.decode::<CreateTopicsRequest<'_>>().ok()?.topics.is_empty() => {
             Some(call.read_index().await)
@@ -377,6 +381,18 @@ impl<'a, H: ControllerHost> NodeRequest<'a, H> {
         let (outcome, index) = to_outcome(decided.await)?;
         let error_code = outcome.err().map_or(0, |error| error.code());
         self.respond(&ReportReplicasResponse { error_code, ..Default::default() }, index)
+    }
+
+    async fn report_mirrors(&self) -> Result<ControllerResponse, ControllerError> {
+        let request: ReportMirrorsRequest<'_> = self.decode()?;
+        self.check_sender(request.broker_id)?;
+        let reports = Document::from_bytes(&request.reports)
+            .map_err(|error| CoordError::InvalidRequest(format!("cannot decode the reports: {error}")))?;
+        let decided =
+            self.controller.commit(|image, context| Ok(report_mirrors(image, self.sender, reports, context)));
+        let (is_current, index) = decided.await?;
+        let error = if is_current { ErrorCode::NONE } else { ErrorCode::INVALID_UPDATE_VERSION };
+        self.respond(&ReportMirrorsResponse { error_code: error.code(), ..Default::default() }, index)
     }
 
     async fn alter_partitions(&self) -> Result<ControllerResponse, ControllerError> {

@@ -8,7 +8,7 @@ use coord::coordinator::{Coordinator, Now, OutputOf, ReplyToken};
 use coord::types::LeaderEpoch;
 use futures::FutureExt;
 use futures::channel::oneshot;
-use futures::future::{OptionFuture, Shared};
+use futures::future::Shared;
 use protocol::ErrorCode;
 
 use super::delayed::DelayedReplies;
@@ -29,7 +29,8 @@ pub struct Coordinators<H: Host, C: Coordinator> {
     pub timer: CoordinatorTimer,
     pub metrics: CoordinatorMetrics,
     next_token: Cell<u64>,
-    pause: RefCell<Option<Shared<oneshot::Receiver<()>>>>,
+    /// A restore point and a mirror's cut may overlap.
+    pauses: RefCell<Vec<Shared<oneshot::Receiver<()>>>>,
 }
 
 /// One partition of the coordinators' topic.
@@ -67,7 +68,7 @@ impl<H: Host, C: Coordinator> Default for Coordinators<H, C> {
             timer: CoordinatorTimer::default(),
             metrics: CoordinatorMetrics::default(),
             next_token: Cell::new(0),
-            pause: RefCell::default(),
+            pauses: RefCell::default(),
         }
     }
 }
@@ -127,14 +128,19 @@ impl<H: Host, C: Coordinator> Coordinators<H, C> {
     /// Holds back replies and messages until the returned sender is dropped.
     pub fn pause(&self) -> oneshot::Sender<()> {
         let (pause, ended) = oneshot::channel();
-        self.pause.replace(Some(ended.shared()));
+        let mut pauses = self.pauses.borrow_mut();
+        pauses.retain(|earlier| earlier.clone().now_or_never().is_none());
+        pauses.push(ended.shared());
         pause
     }
 
-    /// Waits for the end of a [pause](Self::pause).
+    /// Waits for the end of the current [pauses](Self::pause).
     pub(crate) async fn wait_until_resumed(&self) {
-        let pause = self.pause.borrow().clone();
-        OptionFuture::from(pause).await;
+        self.pauses.borrow_mut().retain(|pause| pause.peek().is_none());
+        let pauses = self.pauses.borrow().clone();
+        for pause in pauses {
+            _ = pause.await;
+        }
     }
 
     /// Returns a unique reply token.

@@ -7,7 +7,7 @@ use std::time::Duration;
 use coord::coordinator::{Coordinator, CoordinatorRecord};
 use coord::planted::PlantedBug;
 use futures::FutureExt;
-use protocol::records::{self, BatchError, RecordIter};
+use protocol::records::{self, BatchError, BatchView, RecordIter};
 use storage::{MonotonicMs, ReadError};
 
 use super::decide::decide;
@@ -31,7 +31,7 @@ const RETRY_BACKOFF_MAX: Duration = Duration::from_secs(60);
 
 /// Why a partition cannot be loaded.
 #[derive(Debug, thiserror::Error)]
-enum LoadError {
+pub(crate) enum LoadError {
     #[error("read failed: {0}")]
     Read(#[from] ReadError),
     #[error("corrupt record batch: {0}")]
@@ -201,20 +201,9 @@ async fn replay_log<H: CoordinatorHost<C>, C: Coordinator>(
                         marker::replay(&batch, coordinator);
                     }
                 } else {
-                    let payload = records::decompress(&batch, DECOMPRESSED_BATCH_BYTES_MAX)?;
-                    bytes_since_yield += payload.len() - payload.len().min(batch.size());
-                    for record in RecordIter::new(&batch, &payload) {
-                        let record = record?;
-                        let key = record.key.unwrap_or_default();
-                        let decoded = C::Record::decode(key, record.value).map_err(|error| {
-                            LoadError::Record { offset: record.offset, error: error.to_string() }
-                        });
-                        match batch.is_transactional() {
-                            true => coordinator.replay_in_transaction(&decoded?, batch.producer_id()),
-                            false => coordinator.replay(&decoded?),
-                        }
-                        loaded.records += 1;
-                    }
+                    let (records, bytes) = replay_records(&batch, coordinator)?;
+                    bytes_since_yield += bytes.saturating_sub(batch.size());
+                    loaded.records += records;
                 }
                 if bytes_since_yield >= YIELD_INTERVAL_BYTES {
                     bytes_since_yield = 0;
@@ -229,4 +218,23 @@ async fn replay_log<H: CoordinatorHost<C>, C: Coordinator>(
         next = read.next_offset;
     }
     Ok(loaded)
+}
+
+/// Replays a batch that is not a control batch. Returns the number of records, and their uncompressed size.
+pub(crate) fn replay_records<C: Coordinator>(
+    batch: &BatchView<'_>,
+    coordinator: &mut C,
+) -> Result<(u64, usize), LoadError> {
+    let (payload, mut count) = (records::decompress(batch, DECOMPRESSED_BATCH_BYTES_MAX)?, 0);
+    for record in RecordIter::new(batch, &payload) {
+        let record = record?;
+        let decoded = C::Record::decode(record.key.unwrap_or_default(), record.value)
+            .map_err(|error| LoadError::Record { offset: record.offset, error: error.to_string() })?;
+        match batch.is_transactional() {
+            true => coordinator.replay_in_transaction(&decoded, batch.producer_id()),
+            false => coordinator.replay(&decoded),
+        }
+        count += 1;
+    }
+    Ok((count, payload.len()))
 }

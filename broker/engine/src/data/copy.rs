@@ -13,6 +13,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use protocol::ErrorCode;
 use protocol::records::{self, BatchView, Depth, Origin, ValidationLimits, iter_batches};
+use storage::config::WriteAccess;
 use storage::{AppendContext, LeaderEpoch, Offset, TopicIdPartition};
 
 use super::append::ack_error_code;
@@ -102,7 +103,7 @@ fn append<H: AppendHost>(
     let not_leader = || AppendFailure::new(ErrorCode::NOT_LEADER_OR_FOLLOWER);
     let log = host.store().partition(&copy.id).ok_or_else(not_leader)?;
     let leader_log = LeaderLog::new(&**host, log).map_err(|error| AppendFailure::new(error.code()))?;
-    if !leader_log.log().config().is_mirror {
+    if leader_log.log().config().access != WriteAccess::Migration {
         return Err(not_a_mirror());
     }
     let limits = ValidationLimits {

@@ -22,6 +22,10 @@ use crate::data::host::DataHost;
 /// How long a read waits for memory.
 pub const BUDGET_TIMEOUT: Duration = Duration::from_secs(1);
 
+/// A read of segments returns a few megabytes at most. It is repeated while the partition's limit has this
+/// much room, because a distant reader, such as a mirror, gets only one response per round trip.
+const BULK_READ_BYTES: usize = 4 << 20;
+
 /// A consumer's `isolation.level`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Isolation {
@@ -342,7 +346,12 @@ impl<D: Disk> ResolvedRead<D> {
         result.is_downloading = log.is_downloading(from);
         // Even with a limit of zero, a remote read reports a failed download.
         if from < end && (max_bytes > 0 || at_least_one || log.is_remote(from)) {
-            let outcome = log.read(from, end, max_bytes, at_least_one).await.map_err(|error| error.code())?;
+            let truncations = log.truncations_and_repairs();
+            let mut outcome =
+                log.read(from, end, max_bytes, at_least_one).await.map_err(|error| error.code())?;
+            if max_bytes > BULK_READ_BYTES && log.truncations_and_repairs() == truncations {
+                Box::pin(extend_read(log, &mut outcome, end, max_bytes)).await;
+            }
             if matches!(isolation, Isolation::ReadCommitted) {
                 let aborted = log.aborted_transactions(from, outcome.next_offset).await;
                 result.aborted = Some(aborted.map_err(|error| error.code())?);
@@ -369,6 +378,25 @@ impl<D: Disk> ResolvedRead<D> {
             let image = shard.image();
             let partition = image.partition(self.read.id);
             partition.is_none_or(|partition| partition.leader_epoch != self.read.leader_epoch)
+        }
+    }
+}
+
+/// Continues a short read. An error is left to the next fetch.
+async fn extend_read<D: Disk>(
+    log: &PartitionLog<D>,
+    read: &mut storage::ReadOutcome,
+    end: Offset,
+    max_bytes: usize,
+) {
+    let truncations = log.truncations_and_repairs();
+    while read.bytes > 0 && read.next_offset < end && read.bytes + BULK_READ_BYTES < max_bytes {
+        match log.read(read.next_offset, end, max_bytes - read.bytes, false).await {
+            Ok(more) if more.bytes > 0 && log.truncations_and_repairs() == truncations => {
+                read.slices.extend(more.slices);
+                (read.bytes, read.next_offset) = (read.bytes + more.bytes, more.next_offset);
+            }
+            _ => return,
         }
     }
 }

@@ -13,6 +13,7 @@ pub mod backlog;
 pub mod departures;
 mod error;
 mod host;
+mod mirrored;
 pub mod replicas;
 pub mod shard_image;
 

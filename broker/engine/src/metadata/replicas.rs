@@ -3,6 +3,7 @@
 use std::rc::Rc;
 
 use coord::health::{MIN_ISR_MISMATCH_ADVICE, ReplicaCounts};
+use coord::metadata::mirror::MirrorChange;
 use coord::metadata::{MetadataImage, MetadataRecord, PartitionImage, TopicImage};
 use coord::replica::PartitionState;
 use futures::FutureExt;
@@ -11,7 +12,7 @@ use storage::{PartitionId, TopicIdPartition};
 use uuid::Uuid;
 
 use crate::coordinators::changes::ShardChange;
-use crate::metadata::MetadataHost;
+use crate::metadata::{MetadataHost, mirrored};
 use crate::replication::host::LinkedHost;
 use crate::replication::{links, replicas};
 
@@ -73,7 +74,27 @@ pub fn on_record_replayed<H: MetadataHost>(host: &Rc<H>, record: &MetadataRecord
         MetadataRecord::RegisterBroker(_)
         | MetadataRecord::UnregisterBroker { .. }
         | MetadataRecord::BrokerFencing { .. } => on_brokers_changed(host, &image, Source::Record),
+        MetadataRecord::Mirror(record) => on_mirror_changed(host, &image, &record.change),
         _ => {}
+    }
+}
+
+fn on_mirror_changed<H: MetadataHost>(host: &Rc<H>, image: &MetadataImage, change: &MirrorChange) {
+    let ids = match change {
+        MirrorChange::Partition(id, _) => vec![*id],
+        MirrorChange::Topic(topic_id, _) => {
+            let partitions =
+                image.topic_by_id(*topic_id).into_iter().flat_map(|topic| topic.indexed_partitions());
+            partitions.map(|(partition, _)| TopicIdPartition::new(*topic_id, partition)).collect()
+        }
+        MirrorChange::Status(_) | MirrorChange::Remove | MirrorChange::Cut(_) => host.store().partitions(),
+        MirrorChange::Copied(..) | MirrorChange::Problems(_) => return,
+    };
+    for log in ids.iter().filter_map(|id| host.store().partition(id)) {
+        log.set_rollback_offset(mirrored::rollback_offset(image, log.id()));
+        if log.is_unverified() || mirrored::is_truncating(image, log.id()) {
+            refresh_partition(host, log.id());
+        }
     }
 }
 
@@ -139,7 +160,9 @@ fn update_partition<H: MetadataHost>(
         is_owner && host.directory_of(partition_image).is_some() && !partition_image.is_suspended(me);
     if let Some(log) = &log {
         log.set_sealed(!is_running);
-        let is_restoring = image.restoring().is_some() && *topic.name != *coord::names::REMOTE_LOGS_TOPIC;
+        log.set_rollback_offset(mirrored::rollback_offset(image, id));
+        let is_restoring = image.restoring().is_some() && *topic.name != *coord::names::REMOTE_LOGS_TOPIC
+            || partition_image.leader == me && mirrored::is_truncating(image, id);
         log.set_leadership(
             (is_running && !is_restoring && partition_image.leader == me)
                 .then_some(partition_image.leader_epoch),
@@ -163,7 +186,7 @@ fn update_partition<H: MetadataHost>(
     }
     let Some(log) = log.filter(|_| is_running) else { return };
     if log.is_unverified() {
-        // Tiered storage must first load or reset the log. Until then, the replica stays stopped.
+        // Tiered storage or a mirror must first load or reset the log. Until then, the replica stays stopped.
         host.notify_coordinators(ShardChange::ReplicaStopped(topic, partition));
         log.set_high_watermark_mode(HighWatermarkMode::Replicated);
         return replicas.remove(&id);

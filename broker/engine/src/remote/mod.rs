@@ -8,7 +8,7 @@
 //! - `eviction`: deletes local segments whose chunks are verified; `follower`, `reassigned`: the same on
 //!   followers and removed replicas;
 //! - `object_writer`: multipart uploads; `pacer`: pauses between writes;
-//! - `recovery`: rebuilds a manifest that is lost or outdated;
+//! - `recovery`: rebuilds a manifest that is lost or outdated; `truncation`: shortens one, for a mirror;
 //! - `scrub`: finds damaged chunks; [`repair`]: replaces them; `rescue`: repairs them from a log that is
 //!   about to be discarded; `copy`: uploads part of a chunk as a new object;
 //! - [`backup`]: restore points, restores and clones;
@@ -42,6 +42,7 @@ mod retention;
 mod scrub;
 mod state;
 mod tasks;
+mod truncation;
 mod upload;
 mod writer;
 
@@ -51,4 +52,5 @@ pub use host::RemoteHost;
 pub use scrub::{missing_offsets, verify_from};
 pub use state::{RemoteSettings, RemoteState};
 pub use tasks::start;
+pub(crate) use truncation::truncate_manifest;
 pub use writer::delete_records;

@@ -180,7 +180,9 @@ impl<'a, H: RemoteHost> ManifestRebuilder<'a, H> {
         let (newest, objects) =
             (newest_point(&**self.host, log.id()).await?, self.host.remote().objects(log.id())?);
         let saved = newest.as_ref().and_then(|newest| newest.saved.logs.get(&log.id())).filter(|saved| {
-            saved.manifest.as_ref().is_some_and(|manifest| manifest.tiering_epoch == original.tiering_epoch)
+            saved.manifest.as_ref().is_some_and(|manifest| {
+                manifest.tiering_epoch == original.tiering_epoch && !original.is_truncation_of(manifest)
+            })
         });
         let copies = [log.manifest().as_deref().cloned(), saved.and_then(|saved| self.saved_manifest(saved))];
         let mut has_manifest = is_stored;

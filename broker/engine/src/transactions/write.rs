@@ -119,6 +119,11 @@ fn route<H: TransactionHost>(
                 // there is nothing to end.
                 Source::Coordinator => Err(ErrorCode::NONE),
             };
+            // Only the source, or a switch of the mirror, ends a copied transaction.
+            let found = found.and_then(|topic| match (source, topic.mirror_role()) {
+                (Source::Client, Some(coord::config::ROLE_COPY)) => Err(ErrorCode::POLICY_VIOLATION),
+                _ => Ok(topic),
+            });
             for index in &topic.partition_indexes {
                 let leader_partition = found.and_then(|topic| find_leader_partition(host, topic, *index));
                 if let Ok(partition) = leader_partition {

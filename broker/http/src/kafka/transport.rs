@@ -73,6 +73,8 @@ const VERSIONS: &[(ApiKey, i16)] = &[
     (ApiKey::AlterShareGroupOffsets, 0),
     (ApiKey::DescribeShareGroupOffsets, 1),
     (ApiKey::ShareGroupDescribe, 1),
+    // Only sent in format version 3.
+    (ApiKey::DescribeMirrors, 0),
     // A node that rejects it is reported as running an earlier release.
     (ApiKey::DescribeConnections, 0),
 ];

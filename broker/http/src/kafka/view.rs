@@ -6,7 +6,7 @@ use std::sync::Arc;
 use broker_engine::controller::CONTROLLER_SHARD;
 use coord::config::TopicDefaults;
 use coord::health::FormatVersion;
-use coord::health::PartitionProblems;
+use coord::health::{PartitionProblems, Problem};
 use coord::metadata::{BrokerRegistration, TopicImage};
 use coord::security::{Operation, ResourceType};
 use coord::types::BrokerId;
@@ -37,6 +37,7 @@ pub struct MetadataView {
     pub format: FormatVersion,
     /// The reason that this broker rejects produce requests, if it does.
     pub produce_rejection: Option<String>,
+    pub mirror_problems: Vec<Problem>,
     offset: i64,
 }
 
@@ -64,6 +65,7 @@ impl Operator<'_> {
                 defaults: shard.live_config().topic_defaults.clone(),
                 format: shard.image().format_version(),
                 produce_rejection: shard.produce_rejection_reason(),
+                mirror_problems: Problem::of_mirrors(&image),
                 offset: image.next_offset(),
             })
         });

@@ -1,12 +1,15 @@
 //! Handlers that change the registry without parsing a schema.
 
 use broker_server::audit::{self, Change, Outcome};
+use coord::metadata::mirror::{CopiedEntry, Mirrors, Phase};
 use coord::security::Operation;
 use schemas::registry::{Code, DeletedFilter, Error, Mode, Record, Selector, State, subject};
 use serde_json::{Value, json};
 
 use super::call::{Call, HandlerResult};
 use crate::http::Response;
+
+const DELETE_SCHEMA: &str = "DeleteSchema";
 
 /// The response and the records of a change.
 type ChangeResult = Result<(Value, Vec<Record>), Error>;
@@ -34,6 +37,32 @@ fn summary(state: &State, scope: &str) -> Value {
     })
 }
 
+/// Rejects a change of a context that a mirror owns. While the mirror is paused, versions that conflict with its
+/// source can be deleted.
+fn check_not_mirrored(
+    mirrors: &Mirrors,
+    scope: &str,
+    records: &[Record],
+    is_deletion: bool,
+) -> Result<(), Error> {
+    for mirror in mirrors.iter().filter(|mirror| mirror.status.definition.copies_schemas) {
+        let is_owned = |record: &Record| {
+            let context = match record {
+                Record::Schema(version) => version.context(),
+                _ => subject::context_of(scope),
+            };
+            mirror.copied.contains(&CopiedEntry::SchemaContext(context.to_owned()))
+        };
+        if records.iter().any(is_owned) && !(is_deletion && mirror.status.phase == Phase::Paused) {
+            return Err(Code::NotPermitted.with_message(format!(
+                "The schemas are read-only while mirror {} copies them. Change them in its source.",
+                mirror.name
+            )));
+        }
+    }
+    Ok(())
+}
+
 impl Call<'_> {
     /// Commits a decision about `scope`, and audits it unless it has no records.
     pub(super) async fn write_audited(
@@ -43,11 +72,17 @@ impl Call<'_> {
         decide: &mut dyn FnMut(&State) -> Result<Vec<Record>, Error>,
     ) -> Result<(), Error> {
         let store = &self.admin.schemas;
+        let mirrors = store.mirrors().await;
         let old = store.read(|state| summary(state, scope));
         let mut pending =
             self.caller.begin_change(operation, Change::new("subject", scope, &old, &Value::Null));
         let mut has_records = false;
-        let mut decide = |state: &State| decide(state).inspect(|records| has_records |= !records.is_empty());
+        let mut decide = |state: &State| {
+            let records = decide(state)?;
+            check_not_mirrored(&mirrors, scope, &records, operation == DELETE_SCHEMA)?;
+            has_records |= !records.is_empty();
+            Ok(records)
+        };
         let result = store.write(self.caller, &mut decide).await;
         match &result {
             Ok(()) if !has_records => pending.changes.clear(),
@@ -96,7 +131,7 @@ impl Call<'_> {
             self.admin.schemas.read(|state| state.delete_version(subject, selector, is_permanent))
         });
         let number = version.transpose()?.map(|(number, _)| number);
-        self.write("DeleteSchema", subject, &|state| match number {
+        self.write(DELETE_SCHEMA, subject, &|state| match number {
             Some(number) => {
                 Ok((number.into(), state.delete_version(subject, Selector::Number(number), is_permanent)?.1))
             }

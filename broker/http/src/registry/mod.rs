@@ -3,10 +3,12 @@
 //! - `call`: a request's caller, context and parameters; `routes`: its handler;
 //! - `reads`, `registration`, `changes`: the handlers; `strict_clients`: their responses for old Java
 //!   clients;
+//! - `mirror`: imports the schemas of a mirror's source;
 //! - `validation`: checks produced batches; `service`: receives requests from the port and from the shards.
 
 mod call;
 mod changes;
+mod mirror;
 mod reads;
 mod registration;
 mod routes;

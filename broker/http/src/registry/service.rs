@@ -82,6 +82,10 @@ pub(crate) async fn serve_shards(admin: &'static Admin, jobs: Option<RegistryJob
                     drop(result.send((response.status, response.body)));
                 }));
             }
+            RegistryJob::Mirror(job, result) => {
+                let task = async move { drop(result.send(super::mirror::run(admin, job).await)) };
+                spawn(Account::new(Tenant::named(coord::names::SCHEMAS_TOPIC)).run(task));
+            }
             RegistryJob::Check(check, result) => {
                 spawn(Account::new(Tenant::named(&check.topic)).run(async move {
                     drop(result.send(match VALIDATIONS.wait(account::tenant(), 1).await {

@@ -111,6 +111,11 @@ impl SchemaStore {
         read(&self.replica().state)
     }
 
+    /// The cluster's mirrors, which may own contexts.
+    pub(crate) async fn mirrors(&self) -> coord::metadata::mirror::Mirrors {
+        self.shards.call(CONTROLLER_SHARD, |shard| std::future::ready(shard.image().mirrors().clone())).await
+    }
+
     /// Terminates idle workers.
     pub fn expire(&self) {
         self.schema_workers.expire();

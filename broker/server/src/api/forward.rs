@@ -104,7 +104,14 @@ async fn authorize_and_forward(call: &Call) -> ForwardResult {
         {
             Ok(None)
         }
-        ApiKey::RestoreTopic if call.shard.image().format_version() < FormatVersion::V3 => Ok(None),
+        ApiKey::RestoreTopic | ApiKey::AlterMirror | ApiKey::DescribeMirrors | ApiKey::TakeCut
+            if call.shard.image().format_version() < FormatVersion::V3 =>
+        {
+            Ok(None)
+        }
+        ApiKey::AlterMirror => whole!(AlterMirrorRequest),
+        ApiKey::DescribeMirrors => whole!(DescribeMirrorsRequest),
+        ApiKey::TakeCut => whole!(TakeCutRequest),
         ApiKey::RestoreCluster => whole!(RestoreClusterRequest),
         ApiKey::RestoreTopic => whole!(RestoreTopicRequest),
         ApiKey::ReclaimBackup => whole!(ReclaimBackupRequest),

@@ -6,7 +6,7 @@
 //! - `changes`: describes administrative requests for the audit log;
 //! - `connectionless`, `console_links`, `internal_requests`: requests without a client connection;
 //! - `topics`, `coordinators`, `groups`, `share`, `transactions`, `config`, `security`, `cluster`, `repair`,
-//!   `remote`, `schemas`, `telemetry`: the handlers.
+//!   `remote`, `mirrors`, `schemas`, `telemetry`: the handlers.
 
 mod changes;
 mod cluster;
@@ -18,6 +18,7 @@ mod dispatch;
 mod forward;
 mod groups;
 pub mod internal_requests;
+mod mirrors;
 mod remote;
 mod repair;
 mod schemas;

@@ -220,6 +220,12 @@ supported_apis! {
     SchemaRegistry 0..=0 by schemas::schema_registry on Broker needs [Topic Describe, Topic Write, Topic Delete, Topic AlterConfigs, Cluster AlterConfigs];
     /// Used by `brokerctl connection list` and the console.
     DescribeConnections 0..=0 by cluster::describe_connections on Broker needs [Cluster Describe, Topic Describe];
+    /// Used by `brokerctl mirror`, and by another cluster to fence this one.
+    AlterMirror 0..=0 by mirrors::alter_mirror on ActiveController needs [Cluster Alter, Cluster ClusterAction];
+    /// The state, lag and problems of mirrors.
+    DescribeMirrors 0..=0 by mirrors::describe_mirrors on ActiveController needs [Cluster Describe];
+    /// Used by the mirrors of other clusters. It omits the topics and groups that the client may not access.
+    TakeCut 0..=0 by mirrors::take_cut on ActiveController needs [Cluster Describe, Topic Read, Group Describe];
 }
 
 /// Looks up a supported API by key.

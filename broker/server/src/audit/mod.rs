@@ -14,6 +14,6 @@ pub(crate) mod topic;
 
 pub(crate) use limits::Limit;
 pub use record::{Actor, Change, Outcome, Pending};
-pub(crate) use record::{ZOOKEEPER_LISTENER, clip};
+pub(crate) use record::{ZOOKEEPER_LISTENER, clip, record_mirror_change};
 pub use sink::wait_until_committed;
 pub(crate) use sink::{collect_metrics, start, write_summaries_periodically};

@@ -2,6 +2,7 @@
 
 use std::net::IpAddr;
 
+use broker_engine::mirror::sync::SyncChange;
 use coord::security::Principal;
 use protocol::ErrorCode;
 use serde_json::{Value, json};
@@ -212,6 +213,16 @@ impl Drop for Pending {
     fn drop(&mut self) {
         self.finish(&Outcome::Unknown(None));
     }
+}
+
+/// Records a change that a mirror has copied from its source, with the principal `Mirror:NAME`.
+pub(crate) fn record_mirror_change(mirror: &str, change: SyncChange) {
+    let actor =
+        Actor { principal: clip(&format!("Mirror:{mirror}")), ..Actor::new(&Session::for_node(), "") };
+    let values =
+        change.values.into_iter().map(|(name, value)| (name, Value::from(value.as_deref().map(clip))));
+    let record = Change::new(change.resource_type, &change.resource, &Value::Null, &values.collect());
+    sink::write(&actor, change.operation, &record, &Outcome::Success, None);
 }
 
 #[cfg(test)]

@@ -7,7 +7,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use broker_config::identity::{self, Identity};
-use broker_engine::controller::{ControllerError, ControllerHost, ShardMetadata};
+use broker_engine::controller::{ControllerError, ControllerHost, QuorumEvent, ShardMetadata};
 use broker_engine::coordinators::changes::{self, ShardChange};
 use broker_engine::coordinators::groups::Groups;
 use broker_engine::links::ClusterHost;
@@ -116,6 +116,19 @@ impl ControllerHost for Shard {
         info.first_dialer.get().copied()
     }
 
+    fn on_quorum_event(&self, event: QuorumEvent<'_>) {
+        if matches!(event, QuorumEvent::Activated) {
+            self.mesh.send(self.id, |shard| {
+                let shard = Rc::clone(shard);
+                broker_runtime::spawn(async move {
+                    // The controller is still being activated.
+                    broker_runtime::wait_for_next_poll().await;
+                    shard.refresh_mirrors();
+                });
+            });
+        }
+    }
+
     fn read_identity(&self) -> io::Result<Option<Identity>> {
         identity::read(self.broker.data_dir())
     }
@@ -156,6 +169,7 @@ impl ControllerHost for Shard {
         async move {
             applier::apply_records(&shard, &records).await?;
             leader::on_metadata_changed(&shard);
+            shard.refresh_mirrors();
             Ok(())
         }
         .boxed_local()
@@ -177,6 +191,7 @@ impl ControllerHost for Shard {
         async move {
             applier::apply_image(&shard, image).await?;
             leader::on_metadata_changed(&shard);
+            shard.refresh_mirrors();
             Ok(())
         }
         .boxed_local()

@@ -4,6 +4,8 @@ mod data;
 mod groups;
 mod lifecycle;
 mod metadata;
+mod mirror;
+mod mirror_bucket;
 mod remote;
 mod replication;
 mod share;

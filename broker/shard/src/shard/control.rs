@@ -43,6 +43,12 @@ pub trait ControlPlane {
     /// Creates the catalog of tiered storage if it does not exist.
     fn create_catalog<'a>(&self, shard: &'a Rc<Shard>) -> LocalBoxFuture<'a, Result<(), ErrorCode>>;
 
+    /// See [`broker_engine::mirror::on_metadata_changed`].
+    fn refresh_mirrors(&self, shard: &Rc<Shard>);
+
+    /// Creates `__consumer_offsets`, unless it exists.
+    fn create_offsets_topic<'a>(&self, shard: &'a Rc<Shard>) -> LocalBoxFuture<'a, Result<(), ErrorCode>>;
+
     /// Creates a topic with this node's permissions. Returns the controller's error code and message.
     fn create_topic<'a>(
         &self,
@@ -69,6 +75,9 @@ pub trait ControlPlane {
 
     /// See [`broker_engine::znodes::ZnodeHost::audit_znode_change`].
     fn audit_znode_change(&self, change: &ZnodeChange) -> Option<LocalBoxFuture<'static, ()>>;
+
+    /// See [`broker_engine::mirror::MirrorHost::audit_mirror_change`].
+    fn audit_mirror_change(&self, mirror: &str, change: broker_engine::mirror::sync::SyncChange);
 
     /// The data for the responses to ZooKeeper's four-letter commands.
     fn znode_server_info(&self, shard: &Shard, target: TargetServer) -> ServerInfo;

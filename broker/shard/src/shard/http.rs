@@ -5,6 +5,7 @@ use std::collections::HashMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
+use broker_engine::mirror::sync::{SchemaJob, SchemaOutcome};
 use broker_engine::rejections::AppendFailure;
 use broker_engine::schemas::SchemaLeader;
 use broker_runtime::RecentMap;
@@ -44,6 +45,8 @@ pub enum RegistryJob {
     Call(RegistryCall, oneshot::Sender<(u16, Bytes)>),
     /// Returns whether the batch may be appended.
     Check(BatchCheck, oneshot::Sender<Result<(), AppendFailure>>),
+    /// Changes the registry for a mirror.
+    Mirror(SchemaJob, oneshot::Sender<Result<SchemaOutcome, String>>),
 }
 
 pub type RegistryJobs = mpsc::UnboundedReceiver<RegistryJob>;

@@ -88,6 +88,9 @@ pub struct Shard {
     pub share_partitions: broker_engine::share::HostedSharePartitions<storage::disk::DirectDisk>,
     /// Tiered storage.
     pub remote: broker_engine::remote::RemoteState<Shard>,
+    pub mirrors: broker_engine::mirror::MirrorState<Shard>,
+    /// Set once mirroring may start its tasks.
+    pub are_mirrors_open: Cell<bool>,
     pub transactions: Transactions<Shard>,
     /// ZooKeeper clients and the znode tree.
     pub znodes: Znodes<Shard>,

@@ -82,6 +82,8 @@ pub(super) const CONSOLE: &str = r#"
     - GET /v1/cluster
     - GET /v1/history
     - GET /v1/quorum
+    - GET /v1/mirrors
+    ? GET /v1/mirrors/secret/topics
     - GET /v1/brokers/2/configs
     - GET /v1/brokers/2/disks
     - GET /v1/connections

@@ -25,8 +25,13 @@ const SHARDS_MAX: usize = 2;
 /// A command that runs the broker on free ports and on up to two of the allowed cores. All files go in `dir`,
 /// which must be on a disk.
 pub(crate) fn broker_command(dir: &Path) -> Command {
+    broker_command_at(dir, "127.0.0.1:0")
+}
+
+/// Like [`broker_command`], with the address of the Kafka listener.
+pub(crate) fn broker_command_at(dir: &Path, address: &str) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_broker"));
-    command.args(["--listen", "127.0.0.1:0", "--admin", "127.0.0.1:0", "--memory", "512M"]);
+    command.args(["--listen", address, "--admin", "127.0.0.1:0", "--memory", "512M"]);
     command.arg("--data-dir").arg(dir.join("data")).arg("--ready-file").arg(dir.join("ready.json"));
     let mut cores = broker_runtime::cores::allowed().expect("the affinity mask is readable");
     cores.truncate(SHARDS_MAX);

@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 use std::str::FromStr;
 
 use storage::LogConfig;
-use storage::config::{TimestampType, TopicCompression};
+use storage::config::{TimestampType, TopicCompression, WriteAccess};
 
 use super::defaults::TopicDefaults;
 use super::definition::list_elements;
 use super::resolve::effective_value;
-use super::topic::{MIGRATION_SOURCE, topic_config};
+use super::topic::{MIGRATION_SOURCE, MIRROR_ROLE, ROLE_COPY, ROLE_FENCED, topic_config};
 
 /// Resolves a topic's log config from its overrides, the broker-level defaults and the built-in defaults, in
 /// that order.
@@ -21,9 +21,15 @@ pub fn log_config(topic_configs: &BTreeMap<String, String>, defaults: &TopicDefa
     let fallback = LogConfig::default();
     let policy = values.text("cleanup.policy");
     let has_policy = |name| list_elements(&policy).any(|element| element == name);
-    let is_mirror = !values.text(MIGRATION_SOURCE).is_empty();
-    // A mirror must retain every record that its source still has.
-    let unless_mirror = |value: i64| if is_mirror { -1 } else { value };
+    let access = match topic_configs.get(MIRROR_ROLE).map(String::as_str) {
+        Some(ROLE_COPY) => WriteAccess::Copy,
+        Some(ROLE_FENCED) => WriteAccess::Fenced,
+        _ if values.text(MIGRATION_SOURCE).is_empty() => WriteAccess::Open,
+        _ => WriteAccess::Migration,
+    };
+    // A copy must retain every record that its source still has.
+    let is_copy = matches!(access, WriteAccess::Migration | WriteAccess::Copy);
+    let unless_copy = |value: i64| if is_copy { -1 } else { value };
     let tiering = (values.text("remote.storage.enable") == "true").then(|| values.tiering());
     LogConfig {
         tiering,
@@ -34,14 +40,14 @@ pub fn log_config(topic_configs: &BTreeMap<String, String>, defaults: &TopicDefa
         segment_index_bytes: values.number("segment.index.bytes", fallback.segment_index_bytes),
         index_interval_bytes: values.number("index.interval.bytes", fallback.index_interval_bytes),
         cleanup_delete: has_policy("delete"),
-        cleanup_compact: has_policy("compact") && !is_mirror,
+        cleanup_compact: has_policy("compact") && access != WriteAccess::Migration,
         min_cleanable_dirty_ratio: values
             .number("min.cleanable.dirty.ratio", fallback.min_cleanable_dirty_ratio),
         min_compaction_lag_ms: values.number("min.compaction.lag.ms", fallback.min_compaction_lag_ms),
         max_compaction_lag_ms: values.number("max.compaction.lag.ms", fallback.max_compaction_lag_ms),
         delete_retention_ms: values.number("delete.retention.ms", fallback.delete_retention_ms),
-        retention_ms: unless_mirror(values.number("retention.ms", fallback.retention_ms)),
-        retention_bytes: unless_mirror(values.number("retention.bytes", fallback.retention_bytes)),
+        retention_ms: unless_copy(values.number("retention.ms", fallback.retention_ms)),
+        retention_bytes: unless_copy(values.number("retention.bytes", fallback.retention_bytes)),
         max_message_bytes: values.number("max.message.bytes", fallback.max_message_bytes),
         max_decompressed_message_bytes: values
             .number("max.decompressed.message.bytes", fallback.max_decompressed_message_bytes),
@@ -64,7 +70,7 @@ pub fn log_config(topic_configs: &BTreeMap<String, String>, defaults: &TopicDefa
         min_insync_replicas: values.number("min.insync.replicas", fallback.min_insync_replicas),
         flush_messages: values.number("flush.messages", fallback.flush_messages),
         flush_ms: values.number("flush.ms", fallback.flush_ms),
-        is_mirror,
+        access,
         // Not a config: the broker sets this for its internal topics.
         uses_reserve: fallback.uses_reserve,
         planted: fallback.planted,
@@ -205,11 +211,23 @@ mod tests {
         let mut configs: BTreeMap<_, _> =
             configs.map(|(name, value)| (name.to_owned(), value.to_owned())).into();
         let mirror = log_config(&configs, &TopicDefaults::default());
-        assert!(mirror.is_mirror && !mirror.cleanup_compact);
+        assert!(mirror.access == WriteAccess::Migration && !mirror.cleanup_compact);
         assert_eq!((mirror.retention_ms, mirror.retention_bytes), (-1, -1));
         configs.remove(MIGRATION_SOURCE);
         let promoted = log_config(&configs, &TopicDefaults::default());
-        assert!(!promoted.is_mirror && promoted.cleanup_compact);
+        assert!(promoted.access == WriteAccess::Open && promoted.cleanup_compact);
         assert_eq!((promoted.retention_ms, promoted.retention_bytes), (1, 1));
+        for (role, access, retention_ms) in [
+            (ROLE_COPY, WriteAccess::Copy, -1),
+            (ROLE_FENCED, WriteAccess::Fenced, 1),
+            (crate::config::ROLE_DIVERGED, WriteAccess::Open, 1),
+        ] {
+            configs.insert(MIRROR_ROLE.to_owned(), role.to_owned());
+            let config = log_config(&configs, &TopicDefaults::default());
+            assert_eq!(
+                (config.access, config.retention_ms, config.cleanup_compact),
+                (access, retention_ms, true)
+            );
+        }
     }
 }

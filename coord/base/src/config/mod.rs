@@ -39,5 +39,8 @@ pub use log_config::{
 };
 pub use resolve::{ConfigSource, EffectiveConfig, Synonym, effective_config};
 pub use resource::ConfigResourceType;
-pub use topic::{MIGRATION_SOURCE, TOPIC_CONFIGS, topic_config, validate_topic_configs};
+pub use topic::{
+    MIGRATION_SOURCE, MIRROR_ROLE, ROLE_COPY, ROLE_DIVERGED, ROLE_FENCED, TOPIC_CONFIGS, topic_config,
+    validate_topic_configs,
+};
 pub use validation::{SchemaValidation, SubjectStrategy};

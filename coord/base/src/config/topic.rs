@@ -11,6 +11,14 @@ use crate::error::CoordError;
 
 /// The config that marks a topic as a mirror of a topic in another cluster.
 pub const MIGRATION_SOURCE: &str = "migration.source";
+/// The config through which a mirror restricts a topic. Only the controller sets it.
+pub const MIRROR_ROLE: &str = "mirror.role";
+/// The topic is a read-only copy of one in another cluster.
+pub const ROLE_COPY: &str = "copy";
+/// Another cluster has taken over, and the topic rejects producers.
+pub const ROLE_FENCED: &str = "fenced";
+/// The topic holds the records that a mirror has removed from a copy.
+pub const ROLE_DIVERGED: &str = "diverged";
 /// The number of times that tiering was disabled. The controller stores it among a topic's configs, but
 /// clients can neither see nor set it.
 pub const TIERING_EPOCH: &str = "remote.storage.epoch";
@@ -353,6 +361,17 @@ pub static TOPIC_CONFIGS: &[ConfigDefinition] = &[
         support: Support::Full,
         documentation: "The minimum number of in-sync replicas required to acknowledge a write with acks=all. It is capped at \
              the topic's replication factor.",
+    },
+    ConfigDefinition {
+        name: MIRROR_ROLE,
+        kind: ConfigType::String,
+        default: "",
+        validator: Validator::Any,
+        importance: Medium,
+        synonyms: &[],
+        support: Support::Only(&[], "only a mirror can change it"),
+        documentation: "Not a Kafka config. \"copy\" marks a mirror's read-only copy, \"fenced\" a topic that another cluster \
+             has taken over, and \"diverged\" a topic with the records that a mirror has removed from a copy.",
     },
     ConfigDefinition {
         name: "preallocate",

@@ -208,7 +208,7 @@ pub(super) struct PartitionCommit<'a> {
 }
 
 /// Whether the text has more than `max` UTF-16 units, which is how Kafka counts.
-fn is_too_long(text: &str, max: usize) -> bool {
+pub(super) fn is_too_long(text: &str, max: usize) -> bool {
     text.len() > max && text.encode_utf16().count() > max
 }
 

@@ -9,12 +9,14 @@
 //! | `txn_commit` | TxnOffsetCommit, and replay of its records and of the markers that end transactions |
 //! | `delete` | OffsetDelete, and cleanup of the offsets of deleted topics |
 //! | `topic_ids` | the association of offsets with topic ids |
+//! | `mirror` | the export of offsets for a cut, and their import by a mirror |
 //! | [`expiry`] | offset expiration (KIP-211) |
 
 mod commit;
 mod delete;
 pub mod expiry;
 mod fetch;
+mod mirror;
 pub mod pending;
 pub mod store;
 #[cfg(test)]
@@ -22,6 +24,7 @@ mod tests;
 mod topic_ids;
 mod txn_commit;
 
+pub use mirror::{ImportProgress, REMOVED_OFFSET};
 pub use pending::PendingOffsets;
 pub use store::{OffsetAndMetadata, Offsets};
 

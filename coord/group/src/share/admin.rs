@@ -13,7 +13,7 @@ use crate::consumer::error::GroupError;
 use crate::memory::{self, Growth, Pool};
 use crate::share::ranges::Ranges;
 use crate::share::state::ShareState;
-use crate::{GroupCoordinator, GroupReply, Output, RequestContext};
+use crate::{GroupCoordinator, GroupRecord, GroupReply, Output, RequestContext};
 
 /// The maximum total size of one reset's records, which must fit in a batch of the default
 /// `max.message.bytes`.
@@ -71,22 +71,31 @@ impl GroupCoordinator {
     ) -> Output {
         self.begin_request(context);
         let mut records = Vec::new();
-        let reply = self.check_share_reset(group_id, offsets).map(|()| {
-            records
-                .extend((!self.groups.contains_key(group_id)).then(|| group_record(group_id, Some((1, 0)))));
-            let token = self.new_fencing_token();
-            let state = |start| ShareState { token, leader_epoch: -1, records: Ranges::new(start) };
-            // As in Kafka, if the group has no state for a topic yet, the partitions that the reset omits are
-            // treated as newly added.
-            let first_added = |topic_id| self.share_states.first_added(group_id, topic_id).unwrap_or(0);
-            records.extend(
-                offsets
-                    .iter()
-                    .map(|(id, start)| snapshot(group_id, *id, &state(*start), first_added(id.topic_id))),
-            );
-            offsets.keys().map(|id| id.topic_id).collect()
-        });
+        let reply = self.reset_share_offsets(group_id, offsets, &mut records);
+        let reply = reply.map(|()| offsets.keys().map(|id| id.topic_id).collect());
         Output { records, ..Output::reply(context.token, GroupReply::ShareOffsets(reply)) }
+    }
+
+    /// Adds the records of a reset to `records`.
+    pub(crate) fn reset_share_offsets(
+        &mut self,
+        group_id: &str,
+        offsets: &BTreeMap<TopicIdPartition, i64>,
+        records: &mut Vec<GroupRecord<'static>>,
+    ) -> Result<(), GroupError> {
+        self.check_share_reset(group_id, offsets)?;
+        records.extend((!self.groups.contains_key(group_id)).then(|| group_record(group_id, Some((1, 0)))));
+        let token = self.new_fencing_token();
+        let state = |start| ShareState { token, leader_epoch: -1, records: Ranges::new(start) };
+        // As in Kafka, if the group has no state for a topic yet, the partitions that the reset omits are
+        // treated as newly added.
+        let first_added = |topic_id| self.share_states.first_added(group_id, topic_id).unwrap_or(0);
+        records.extend(
+            offsets
+                .iter()
+                .map(|(id, start)| snapshot(group_id, *id, &state(*start), first_added(id.topic_id))),
+        );
+        Ok(())
     }
 
     fn check_share_reset(

@@ -74,6 +74,10 @@ impl ShareStates {
         Some(self.groups.get(group_id)?.range(id(0)..=id(i32::MAX)).next()?.1.first_added)
     }
 
+    pub(crate) fn start_offset(&self, group_id: &str, id: TopicIdPartition) -> Option<i64> {
+        Some(self.get(group_id, id)?.state.records.start())
+    }
+
     pub(super) fn contains(&self, group_id: &str, id: TopicIdPartition) -> bool {
         self.get(group_id, id).is_some()
     }
@@ -113,7 +117,7 @@ impl ShareStates {
         self.bytes += stored.bytes();
     }
 
-    pub(super) fn tombstones(
+    pub(crate) fn tombstones(
         &self,
         group_id: &str,
         is_removed: impl Fn(TopicIdPartition) -> bool,

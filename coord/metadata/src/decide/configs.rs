@@ -10,7 +10,7 @@ use coord_base::config::format::fits_format_1;
 use coord_base::config::group::dead_letter_owner::DEAD_LETTER_OWNER;
 use coord_base::config::group::{self, GroupCoordinatorConfig};
 use coord_base::config::subscription::{SUBSCRIPTIONS_MAX, Subscription};
-use coord_base::config::{ConfigResourceType, topic_config, validate_topic_configs};
+use coord_base::config::{ConfigResourceType, MIRROR_ROLE, topic_config, validate_topic_configs};
 use coord_base::error::CoordError;
 use coord_base::names;
 use coord_base::types::BrokerId;
@@ -133,9 +133,11 @@ fn alter_one(
             current.remove(coord_base::config::topic::TIERING_EPOCH);
             let marker = current.remove_entry(coord_base::config::topic::AUDIT_LOG_MARKER);
             let mut configs = apply_edit(kind, &current, &resource.edit)?;
+            take_mirror_role(topic, &resource.edit, &mut configs)?;
             validate_topic_configs(&configs)?;
             check_format(image, kind, &configs)?;
             configs.extend(marker);
+            configs.extend(current.remove_entry(MIRROR_ROLE));
             super::reserved_topics::check_configs(topic, &configs)?;
             super::restore::check_not_restoring(image)?;
             if rules.tiers_all_topics && topic.is_tiered() {
@@ -198,6 +200,20 @@ fn alter_one(
             Err(CoordError::InvalidRequest(format!("Unknown resource type {}", kind.wire())))
         }
     }
+}
+
+/// Removes `mirror.role` from the edited configs, and fails if it was changed. A full update may omit it.
+fn take_mirror_role(
+    topic: &crate::TopicImage,
+    edit: &ConfigEdit,
+    configs: &mut BTreeMap<String, String>,
+) -> Result<(), CoordError> {
+    let requested = configs.remove(MIRROR_ROLE);
+    let is_omitted = requested.is_none() && matches!(edit, ConfigEdit::Replace(_));
+    if is_omitted || requested.unwrap_or_default().trim() == topic.mirror_role().unwrap_or_default() {
+        return Ok(());
+    }
+    Err(CoordError::InvalidConfig(format!("Only a mirror can change {MIRROR_ROLE}; see 'brokerctl mirror'.")))
 }
 
 /// Rejects configs that the cluster's format version cannot hold.

@@ -11,6 +11,7 @@ mod elections;
 mod features;
 mod internal_topics;
 mod log_dirs;
+pub mod mirrors;
 mod nodes;
 mod partitions;
 mod producer_ids;

@@ -45,6 +45,26 @@ pub fn create_partitions(
     validate_only: bool,
     context: &mut DecideContext<'_>,
 ) -> Decision<CreatePartitionsReply> {
+    decide_partitions(image, commands, validate_only, false, context)
+}
+
+/// Like [`create_partitions`], for a mirror, which may add partitions to its copies.
+pub(super) fn add_partitions(
+    image: &MetadataImage,
+    commands: &[CreatePartitions],
+    validate_only: bool,
+    context: &mut DecideContext<'_>,
+) -> Decision<CreatePartitionsReply> {
+    decide_partitions(image, commands, validate_only, true, context)
+}
+
+fn decide_partitions(
+    image: &MetadataImage,
+    commands: &[CreatePartitions],
+    validate_only: bool,
+    is_mirror: bool,
+    context: &mut DecideContext<'_>,
+) -> Decision<CreatePartitionsReply> {
     let requested = commands.iter().map(|command| additional_partitions(image, command)).sum::<usize>();
     let (mut records, mut added) = (Vec::new(), 0);
     let mut slots = SlotAssigner::new(image);
@@ -54,6 +74,12 @@ pub fn create_partitions(
         |command| {
             check_count(requested)?;
             let topic = image.topic(&command.topic).ok_or(CoordError::UnknownTopicOrPartition)?;
+            if topic.is_read_only() && !is_mirror {
+                return Err(CoordError::PolicyViolation(format!(
+                    "Topic {} belongs to a mirror. Add partitions in the cluster that accepts its producers.",
+                    topic.name
+                )));
+            }
             let mut partitions = plan_partitions(image, topic, command, context)?;
             reserve_partitions(image, &mut added, partitions.len())?;
             if !validate_only {

@@ -44,6 +44,8 @@ pub fn check_restorable(image: &MetadataImage) -> Result<(), CoordError> {
             ),
             None => format!("A restore needs an empty cluster, but topic {} exists.", topic.name),
         }
+    } else if let Some(mirror) = image.mirrors().iter().next() {
+        format!("A restore needs an empty cluster, but mirror {} exists.", mirror.name)
     } else if image.next_producer_id() > 0 {
         "A restore needs an empty cluster, but this one has issued producer ids, which the restored logs may contain. Stop the producers, and start the nodes with empty data directories.".to_owned()
     } else if image.format_version() < storage::data_dir::FormatVersion::V2 {
@@ -127,7 +129,7 @@ pub fn restore_metadata(
             } if !resource_name.is_empty() => {}
             MetadataRecord::ScramCredential { ref user, mechanism, .. }
                 if image.security().credentials.for_user(user).any(|(known, _)| known == mechanism) => {}
-            MetadataRecord::DeletedTopics { .. }
+            MetadataRecord::DeletedTopics { .. } | MetadataRecord::Mirror(_)
                 if image.format_version() >= storage::data_dir::FormatVersion::V3 =>
             {
                 records.push(record)

@@ -159,6 +159,7 @@ pub fn clone_topic(
     super::partitions::reserve_partitions(image, &mut 0, source.partitions.len())?;
     let mut copy = TopicImage { id, name: Arc::from(name), ..source.clone() };
     copy.configs.remove(coord_base::config::topic::MIGRATION_SOURCE);
+    copy.configs.remove(coord_base::config::MIRROR_ROLE);
     let record =
         super::restore::place_topic(image, &copy, &mut SlotAssigner::new(image), context, |_, state| {
             (state.leader_epoch, state.last_unclean_epoch) = (epoch, epoch)

@@ -208,9 +208,10 @@ fn check_configs(configs: &[(String, Option<String>)]) -> Result<BTreeMap<String
         let message = format!("Null value not supported for topic configs: {}", nulls.join(","));
         return Err(CoordError::InvalidConfig(message));
     }
-    let configs: BTreeMap<String, String> =
+    let mut configs: BTreeMap<String, String> =
         configs.iter().filter_map(|(name, value)| Some((name.clone(), value.clone()?))).collect();
     config::validate_topic_configs(&configs)?;
+    configs.remove(config::MIRROR_ROLE);
     Ok(configs)
 }
 

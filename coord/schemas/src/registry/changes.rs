@@ -18,7 +18,7 @@ const CONFIG_BYTES_MAX: usize = 256 << 10;
 
 /// The number of ids to skip after a restore. The lost cluster may have issued ids after its last restore
 /// point, and clients have cached them.
-const IDS_SKIPPED_PER_RESTORE: i32 = 100_000;
+pub(super) const IDS_SKIPPED_PER_RESTORE: i32 = 100_000;
 
 /// The id and version that a registration requests.
 #[derive(Debug, Clone, Copy, Default)]

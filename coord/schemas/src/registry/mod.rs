@@ -13,11 +13,13 @@
 //! | `queries` | lookups |
 //! | `spellings` | the search for equivalent schemas with a different text |
 //! | `changes`, `capacity`, `transfer`, `merge` | the rules for changes; the memory limit; import and export; merging two registries |
+//! | `follow` | another registry's log, and the changes that follow it |
 //! | `replica` | a copy of the state that follows the log |
 
 mod capacity;
 mod changes;
 mod error;
+mod follow;
 mod ids;
 mod merge;
 mod plain;
@@ -34,6 +36,7 @@ mod transfer;
 pub use capacity::Overflow;
 pub use changes::RequestedIdAndVersion;
 pub use error::{Code, Error};
+pub use follow::SourceLog;
 pub use queries::{DeletedFilter, Selector};
 pub use record::Record;
 pub use replica::{Position, Replica};

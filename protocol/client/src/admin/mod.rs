@@ -8,6 +8,7 @@ mod connections;
 mod copy;
 mod damage;
 mod eligible_leaders;
+mod mirrors;
 mod quorum;
 mod quotas;
 mod reassignment;
@@ -29,6 +30,7 @@ pub use configs::{
 pub use connections::{ConnectionList, ConnectionQuery};
 pub use copy::{CopyBatches, CopyResult};
 pub use damage::{DamageKind, DamagedRange, DamagedReplica};
+pub use mirrors::{AlteredMirror, mirror_json, mirror_lag, mirror_partition_lag, mirror_topic_json};
 pub use quorum::{Quorum, QuorumMember};
 pub use quotas::QuotaEntry;
 pub use reassignment::{Election, Reassignment, ReplicaAssignments};

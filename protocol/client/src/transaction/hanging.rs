@@ -52,9 +52,18 @@ impl<T: Transport> Client<T> {
         let mut open = self.open_transactions(leaders).await;
         open.found.retain(|transaction| transaction.last_timestamp_ms <= idle_since_ms);
         let ids = self.transactional_ids(&open.found).await?;
-        Ok(open.map(|open| {
+        let mut hanging: Partial<Vec<_>> = open.map(|open| {
             open.into_iter().zip(ids).filter(|(_, id)| id.is_none()).map(|(open, _)| open).collect()
-        }))
+        });
+        // A mirror's transactions have their coordinators in the source. Without permission to read the
+        // topics' configs, they are listed.
+        let mut topics: Vec<&str> = hanging.found.iter().map(|open| open.partition.topic.as_str()).collect();
+        topics.dedup();
+        let roles = self.config_in_topics(&topics, "mirror.role").await.unwrap_or_default();
+        let is_copy = |topic| matches!(roles.get(topic), Some(Ok(Some(role))) if role == "copy");
+        hanging.found =
+            hanging.found.iter().filter(|open| !is_copy(&open.partition.topic)).cloned().collect();
+        Ok(hanging)
     }
 
     pub(super) async fn open_transactions(

@@ -2,7 +2,7 @@
 //!
 //! Each cluster allocates its own producer ids. In the destination, the same id may belong to another
 //! producer, whose first batches would be mistaken for duplicates of the copied ones. A copy therefore has no
-//! producer id and is not transactional, and only committed transactions are copied.
+//! producer id, or one that the destination never allocates.
 
 use bytes::Bytes;
 
@@ -27,6 +27,16 @@ pub fn copy_without_producer(batch: &BatchView<'_>, out: &mut Vec<u8>) {
     header.producer_id.set(NO_PRODUCER_ID);
     header.producer_epoch.set(NO_PRODUCER_EPOCH);
     header.base_sequence.set(NO_SEQUENCE);
+    let crc = crc32c::crc32c(&copy[CRC_START..]);
+    header_mut(copy).crc.set(crc);
+}
+
+/// Appends the batch to `out` with another producer id.
+pub fn copy_with_producer_id(batch: &BatchView<'_>, producer_id: i64, out: &mut Vec<u8>) {
+    let start = out.len();
+    out.extend_from_slice(batch.bytes());
+    let copy = &mut out[start..];
+    header_mut(copy).producer_id.set(producer_id);
     let crc = crc32c::crc32c(&copy[CRC_START..]);
     header_mut(copy).crc.set(crc);
 }

@@ -49,7 +49,7 @@ pub use assign::{assign, set_max_timestamp};
 pub use batch::{BatchView, Batches, CheckedBatch, decompress, iter_batches};
 pub use builder::{BatchBuilder, BatchOptions, recompress};
 pub use control::{ControlRecord, EndTxnMarker, end_txn_marker};
-pub use copy::{copy_without_producer, fill_gap};
+pub use copy::{copy_with_producer_id, copy_without_producer, fill_gap};
 pub use error::{BatchError, RecordError, RecordErrors, RecordFault};
 pub use header::{
     Attributes, BATCH_HEADER_BYTES, BatchHeader, CRC_START, LOG_OVERHEAD_BYTES, MAGIC_V2, NO_PRODUCER_EPOCH,

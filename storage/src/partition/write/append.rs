@@ -3,7 +3,7 @@
 use protocol::records::{BatchView, EndTxnMarker, Origin, ValidatedBatch};
 
 use crate::clock::WallClockMs;
-use crate::config::TimestampType;
+use crate::config::{TimestampType, WriteAccess};
 use crate::disk::Disk;
 use crate::journal::{CommitSeq, Durability, EntryHeader, EntryKind};
 use crate::partition::error::AppendError;
@@ -142,15 +142,20 @@ impl<D: Disk> PartitionLog<D> {
         if let Some(reason) = state.unavailable_reason() {
             return Err(AppendError::Offline(reason));
         }
-        if state.config.is_mirror && context.origin == Origin::Client {
-            return Err(AppendError::Mirror);
+        let access = state.config.access;
+        match (access, context.origin) {
+            (WriteAccess::Migration, Origin::Client) => return Err(AppendError::Migrating),
+            (WriteAccess::Copy, Origin::Client) => return Err(AppendError::Copy),
+            (WriteAccess::Fenced, Origin::Client) => return Err(AppendError::Fenced),
+            _ => {}
         }
         if let Some(current) = state.leader_epochs.latest()
             && context.leader_epoch < current
         {
             return Err(AppendError::StaleLeaderEpoch { received: context.leader_epoch, current });
         }
-        if validated.size as u64 > state.config.segment_bytes {
+        // Like a follower, a mirror cannot skip a batch that was written before `segment.bytes` was lowered.
+        if validated.size as u64 > state.config.segment_bytes && access != WriteAccess::Copy {
             let segment_bytes = state.config.segment_bytes;
             return Err(AppendError::LargerThanSegment { size: validated.size, segment_bytes });
         }
@@ -251,9 +256,13 @@ fn check_txn_marker(
 ) -> Result<Option<AppendOutcome>, AppendError> {
     let (producer_id, received) = (ProducerId(validated.producer_id), validated.producer_epoch);
     let producer = state.producers.get(producer_id);
-    if state.config.is_mirror && !state.has_open_transaction(producer_id) {
-        // All batches of this transaction were rejected. A marker would take an offset that belongs to a
-        // record of the source cluster.
+    let is_skipped = match state.config.access {
+        WriteAccess::Copy => true,
+        WriteAccess::Migration => !state.has_open_transaction(producer_id),
+        WriteAccess::Open | WriteAccess::Fenced => false,
+    };
+    if is_skipped {
+        // The marker would take an offset that belongs to a record of the source cluster.
         let last_offset = Offset(state.log_end.0 - 1);
         return Ok(Some(duplicate_outcome(state, (last_offset, last_offset), context.now_ms.0)));
     }

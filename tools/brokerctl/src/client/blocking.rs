@@ -275,6 +275,7 @@ blocking! {
     ) -> ClientResult<VerifiedPoint>;
     fn restore_topic(request: protocol::messages::RestoreTopicRequest<'_>) -> ClientResult<RestoredTopic>;
     fn reclaim_backup(force: bool, validate_only: bool) -> ClientResult<ReclaimPlan>;
+    fn alter_mirror(request: &protocol::messages::AlterMirrorRequest<'_>) -> ClientResult<AlteredMirror>;
     fn quarantined_objects() -> ClientResult<Vec<QuarantinedObject>>;
     fn rebuild_log(
         leader: i32, partition: &TopicPartition, generations: &[u64], validate_only: bool

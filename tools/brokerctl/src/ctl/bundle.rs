@@ -66,11 +66,17 @@ fn write(args: &BundleArgs, global: &GlobalArgs, out: &mut dyn Write) -> io::Res
         std::env::consts::OS,
         std::env::consts::ARCH
     )?;
-    let mut commands: Vec<Vec<String>> =
-        ["cluster --verbose", "topic list --internal", "group list", "txn list", "config get broker all"]
-            .iter()
-            .map(|line| line.split(' ').map(str::to_owned).collect())
-            .collect();
+    let mut commands: Vec<Vec<String>> = [
+        "cluster --verbose",
+        "topic list --internal",
+        "group list",
+        "txn list",
+        "mirror list",
+        "config get broker all",
+    ]
+    .iter()
+    .map(|line| line.split(' ').map(str::to_owned).collect())
+    .collect();
     let brokers = global.client().and_then(|mut client| Ok(client.brokers()?)).unwrap_or_default();
     let words = |words: &[&str]| words.iter().map(|word| (*word).to_owned()).collect();
     commands.extend(brokers.keys().map(|id| words(&["config", "get", "broker", &id.to_string()])));

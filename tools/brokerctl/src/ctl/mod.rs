@@ -13,7 +13,7 @@
 //! | `consume/` | prints records, with manual assignment or as a group member |
 //! | `format`, `encoding` | the specifiers of `consume --format`; text encodings of bytes |
 //! | `migrate/` | topics and groups from another cluster |
-//! | `pattern` | name patterns |
+//! | `mirror/` | copies of another cluster that the brokers keep, and switches between the two |
 //! | `time` | parsing and formatting of timestamps |
 //! | `table`, `progress` | tables, progress lines |
 //! | `terminal`, `prompt` | terminal capabilities, confirmation prompts |
@@ -47,8 +47,8 @@ mod group;
 mod log;
 mod man;
 mod migrate;
+mod mirror;
 mod partition;
-mod pattern;
 mod produce;
 mod profile;
 mod progress;
@@ -88,7 +88,7 @@ Exit codes:
   1  the broker rejected the request, or the data is invalid
   2  invalid command line
   3  no broker is reachable, the connection was lost, or a partition has no leader
-  4  the topic, partition, group or config does not exist
+  4  the topic, partition, group, config or mirror does not exist
   5  I/O error on a file or the terminal";
 
 /// Manage a cluster and its topics, groups and configs; produce and consume records
@@ -181,6 +181,9 @@ enum Command {
     Quota(security::quota::QuotaCommand),
     /// Migrate topics and consumer groups from another cluster, such as Apache Kafka
     Migrate(Box<migrate::MigrateArgs>),
+    /// Keep a live copy of another cluster, and switch to it: a standby, or a move from Apache Kafka
+    #[command(subcommand)]
+    Mirror(Box<mirror::MirrorCommand>),
     /// Read, write and import znodes on this broker or on a ZooKeeper server
     Znodes(znodes::ZnodesArgs),
     /// Run a local development cluster
@@ -234,6 +237,7 @@ impl Command {
                 | Command::Group(group::GroupCommand::Delete(_))
                 | Command::Topic(Alter(_) | Delete { .. })
         ) || matches!(self, Command::Cluster(args) if args.is_rebalance())
+            || matches!(self, Command::Mirror(command) if command.is_change())
     }
 }
 
@@ -291,6 +295,7 @@ fn dispatch(cli: &Cli, input: &mut dyn io::BufRead, out: &mut dyn Write) -> Resu
         Command::Dev(command) => dev::run(command, &cli.global, input, out),
         Command::Bundle(args) => bundle::run(args, &cli.global, out),
         Command::Migrate(args) => migrate::run(args, &cli.global, out),
+        Command::Mirror(command) => mirror::run(command, &cli.global, out),
         Command::Produce(args) => produce::run(args, &cli.global, input, out),
         Command::Consume(args) => consume::run(args, &cli.global, out),
         Command::Group(command) => group::run(command, &cli.global, out),

@@ -13,7 +13,8 @@ const COLUMN_GAP: usize = 2;
 /// Columns are not shrunk below this width, so that they stay readable.
 const MIN_COLUMN_WIDTH: usize = 8;
 /// Pairs of a column heading and cell text that indicates a problem. Such cells are shown in red.
-const PROBLEM_CELLS: [(&str, &str); 6] = [
+const PROBLEM_CELLS: [(&str, &str); 7] = [
+    ("STATE", "diverged"),
     ("STATE", "fenced"),
     ("STATE", "offline"),
     ("STATE", "under-replicated"),

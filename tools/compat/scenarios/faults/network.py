@@ -8,6 +8,8 @@ import os
 import subprocess
 
 CLIENTS = "10.77.0.254"
+# The clients' address on the second switch: see `Network.move_away`.
+REMOTE_CLIENTS = "10.77.0.253"
 RULES = """
 table bridge faults {
   chain drops { }
@@ -31,6 +33,12 @@ def address(node):
 def inside(node):
     """Before a command: in the namespace of this node."""
     return ["nsenter", f"--net=/run/netns/node{node}", "--"]
+
+
+def slow_cable(one, other, milliseconds):
+    """Forwards frames between two interfaces, until its standard input is closed."""
+    command = [os.path.join(os.environ["FAULTS_BIN"], "slow-cable"), one, other, "--ms", str(milliseconds)]
+    return subprocess.Popen(command, stdin=subprocess.PIPE)
 
 
 class Network:
@@ -68,8 +76,7 @@ class Network:
         port, end, middle = f"port{node}", f"end{node}", f"middle{node}"
         run("ip", "link", "add", end, "type", "veth", "peer", "name", middle)
         run("ip", "link", "set", middle, "up")
-        command = [os.path.join(os.environ["FAULTS_BIN"], "slow-cable"), port, middle, "--ms", str(milliseconds)]
-        self.cables[node] = subprocess.Popen(command, stdin=subprocess.PIPE)
+        self.cables[node] = slow_cable(port, middle, milliseconds)
         run("ip", "link", "set", port, "nomaster")
         run("ip", "link", "set", end, "master", "switch", "up")
 
@@ -80,3 +87,20 @@ class Network:
         cable.stdin.close()
         if cable.wait(30) != 0:
             raise RuntimeError(f"the slow cable of node {node} has ended with {cable.returncode}")
+
+    def move_away(self, nodes, milliseconds):
+        """Moves nodes to a second switch, which a slow cable connects to the first. The clients are attached to both, so only the traffic between
+        the two groups of nodes is delayed. That traffic passes the rules of `drop` twice."""
+        # Otherwise every interface answers ARP requests for both client addresses, and nodes may reach the clients through the cable.
+        with open("/proc/sys/net/ipv4/conf/all/arp_ignore", "w") as setting:
+            setting.write("1")
+        run("ip", "link", "add", "remote", "up", "type", "bridge")
+        run("ip", "addr", "add", f"{REMOTE_CLIENTS}/32", "dev", "remote")
+        for switch in ("switch", "remote"):
+            run("ip", "link", "add", f"{switch}-port", "type", "veth", "peer", "name", f"{switch}-cable")
+            run("ip", "link", "set", f"{switch}-port", "master", switch, "up")
+            run("ip", "link", "set", f"{switch}-cable", "up")
+        self.cables["remote"] = slow_cable("switch-cable", "remote-cable", milliseconds)
+        for node in nodes:
+            run("ip", "link", "set", f"port{node}", "master", "remote")
+            run("ip", "route", "add", address(node), "dev", "remote", "src", REMOTE_CLIENTS)

@@ -11,9 +11,10 @@ use super::{ClientBase, ClientEnv};
 use crate::message::{
     AdminCommand, CLEANUP_POLICY, COMPACT, OFFSETS_TOPIC, Request, Response, TRANSACTIONS_TOPIC, is_internal,
 };
+use crate::oracle::Oracle;
 use crate::queues::DEAD_LETTER_TOPIC;
 use crate::settings::Workload;
-use crate::tiering::{CLONE_PREFIX, TieringProfile};
+use crate::tiering::CLONE_PREFIX;
 
 #[derive(Debug)]
 pub(crate) struct Admin {
@@ -65,8 +66,12 @@ impl Admin {
             match env.oracle.tiering.and_then(|profile| profile.restores_to_ms) {
                 Some(time_ms) => self
                     .send(AdminCommand::Restore(if self.attempts > 100 { i64::MAX } else { time_ms }), env),
-                None => self.send(AdminCommand::CreateTopics(self.topics(env.oracle.tiering)), env),
+                None => self.send(AdminCommand::CreateTopics(self.topics(env.oracle)), env),
             }
+            return env.now_us + 100_000;
+        }
+        if let Some(topic) = env.oracle.untiered_copy() {
+            self.send(AdminCommand::EnableTiering(topic.to_owned()), env);
             return env.now_us + 100_000;
         }
         let Some(interval_us) = self.interval_us.filter(|_| !env.faults_ended) else {
@@ -83,7 +88,7 @@ impl Admin {
         env.now_us + env.random.between(interval_us / 4, interval_us * 2)
     }
 
-    fn topics(&self, tiering: Option<TieringProfile>) -> Vec<NewTopic> {
+    fn topics(&self, oracle: &Oracle) -> Vec<NewTopic> {
         let topic = |name: &str, partitions| NewTopic {
             name: name.to_owned(),
             num_partitions: partitions,
@@ -102,7 +107,9 @@ impl Admin {
                 log.configs.push(("delete.retention.ms".to_owned(), Some(i32::MAX.to_string())));
                 topics.push(log);
             }
-            Workload::Transactions | Workload::Tiering => topics.push(topic(TRANSACTIONS_TOPIC, 2)),
+            Workload::Transactions | Workload::Tiering | Workload::Mirroring => {
+                topics.push(topic(TRANSACTIONS_TOPIC, 2))
+            }
             Workload::Queues => {
                 let mut dead_letters = topic(DEAD_LETTER_TOPIC, 1);
                 dead_letters.configs.push((DEAD_LETTERS_ENABLED.to_owned(), Some("true".to_owned())));
@@ -110,7 +117,16 @@ impl Admin {
             }
             Workload::Znodes => topics.push(topic(ZNODES_TOPIC, 1)),
         }
-        if let Some(profile) = tiering {
+        if let Some(model) = &oracle.mirroring {
+            if let Some(ms) = model.profile.delete_retention_ms {
+                topics[1].configs.push(("delete.retention.ms".to_owned(), Some(ms.to_string())));
+                topics[1].configs.extend(
+                    oracle.tiering.is_none().then(|| (CLEANUP_POLICY.to_owned(), Some(COMPACT.to_owned()))),
+                );
+            }
+            topics.retain(|topic| model.is_first_source || is_internal(&topic.name));
+        }
+        if let Some(profile) = oracle.tiering {
             for data in topics.iter_mut().filter(|topic| !is_internal(&topic.name)) {
                 data.configs.push(("remote.storage.enable".to_owned(), Some("true".to_owned())));
                 data.configs.extend(
@@ -143,6 +159,9 @@ impl Admin {
         else {
             return;
         };
+        if env.oracle.is_standby() {
+            return;
+        }
         let max_offset = env.oracle.max_deletable_offset(partition.id);
         let before = Offset(env.random.below(max_offset.0 as u64 + 1) as i64);
         env.oracle.on_delete_requested(partition.id, before);

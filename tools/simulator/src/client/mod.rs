@@ -64,10 +64,9 @@ pub(crate) struct ClientEnv<'a> {
 impl ClientEnv<'_> {
     /// A random record key with a skewed distribution, or `None` if no data topic is compacted.
     fn random_key(&mut self) -> Option<Vec<u8>> {
-        self.oracle
-            .tiering
-            .filter(|profile| profile.compacts)
-            .map(|_| vec![(self.random.bits() & self.random.bits()) as u8 % 64])
+        let mirrored = self.oracle.mirroring.as_ref().and_then(|model| model.profile.delete_retention_ms);
+        (self.oracle.tiering.is_some_and(|profile| profile.compacts) || mirrored.is_some())
+            .then(|| vec![(self.random.bits() & self.random.bits()) as u8 % 64])
     }
 
     fn random_broker(&mut self) -> BrokerId {
@@ -183,6 +182,8 @@ pub(crate) enum Client {
     SchemaRegistry(SchemaRegistryClient),
     /// Creates and alters topics.
     Admin(Admin),
+    /// Was replaced. Its requests may still arrive.
+    Retired,
 }
 
 impl Client {
@@ -201,6 +202,7 @@ impl Client {
             Client::ZooKeeper(client) => client.tick(env),
             Client::SchemaRegistry(client) => client.tick(env),
             Client::Admin(admin) => admin.tick(env),
+            Client::Retired => u64::MAX,
         }
     }
 
@@ -220,13 +222,14 @@ impl Client {
             Client::ZooKeeper(client) => client.on_response(correlation_id, &response, env),
             Client::SchemaRegistry(client) => client.on_response(correlation_id, &response, env),
             Client::Admin(admin) => admin.on_response(correlation_id, &response),
+            Client::Retired => {}
         }
     }
 
     /// Describes the work that the client has yet to finish after the faults have ended, if any.
     pub(crate) fn pending_work(&self, oracle: &Oracle) -> Option<String> {
         match self {
-            Client::Producer(producer) => producer.pending_work(),
+            Client::Producer(producer) => producer.pending_work().filter(|_| !oracle.is_standby()),
             Client::Consumer(consumer) => consumer.pending_work(oracle),
             Client::OffsetCommitter(member) => member.pending_work(),
             Client::ConsumerGroup(client) => client.pending_work(oracle),
@@ -237,7 +240,7 @@ impl Client {
             Client::ShareConsumer(share_consumer) => share_consumer.pending_work(oracle),
             Client::ZooKeeper(client) => client.pending_work(),
             Client::SchemaRegistry(client) => client.pending_work(),
-            Client::Admin(_) => None,
+            Client::Admin(_) | Client::Retired => None,
         }
     }
 }

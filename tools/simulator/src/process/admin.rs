@@ -59,6 +59,9 @@ async fn run(shard: &Rc<Shard>, command: AdminCommand) -> Result<(), ControllerE
             )
             .await
         }
+        AdminCommand::EnableTiering(topic) => {
+            set_configs(shard, ConfigResourceType::Topic, topic, &[("remote.storage.enable", "true")]).await
+        }
         AdminCommand::ToggleClone(name) if shard.image().topic(&name).is_some() => {
             submit(shard, move |image, _| Ok(delete_topics(image, &[TopicSelector::Name(name)])))
                 .await

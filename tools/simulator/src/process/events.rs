@@ -12,11 +12,19 @@ use super::{Action, Env, Message, Process};
 use crate::message::Address;
 use crate::shard::Event;
 
+impl Env<'_> {
+    /// Whether the node's replica, in `epoch`, has yet to discard records that its partition has lost.
+    pub(super) fn is_outdated(&self, id: TopicIdPartition, epoch: LeaderEpoch) -> bool {
+        self.machine.model(id).is_some_and(|model| self.oracle.is_outdated(id, epoch, &model.appended))
+    }
+}
+
 impl Process {
     pub(super) fn on_shard_event(&mut self, event: Event, env: &mut Env<'_>) {
         match event {
             Event::Send(Address::Broker(to), message) => self.send(to, message, env),
             Event::Send(client, message) => env.actions.push(Action::Send(client, message)),
+            Event::Call(target, call) => env.actions.push(Action::Call(target, call)),
             Event::Opened(_) => self.are_logs_open = true,
             Event::Deleted(id) => {
                 env.trace.note_partition(id, || format!("broker {} drops {id}", self.id));
@@ -33,6 +41,7 @@ impl Process {
                 }
             }
             Event::ControllerActivated => {
+                env.machine.shard().refresh_mirrors();
                 env.oracle.count("controller activations", 1);
                 env.trace.note(|| format!("broker {} is the active controller", self.id));
             }
@@ -63,6 +72,8 @@ impl Process {
                 }
             }
             Event::DeletionAcknowledged(id, before) => env.oracle.on_delete_acknowledged(id, before),
+            Event::Compacted(id, _) | Event::CommittedContent(id, _)
+                if env.is_outdated(id, LeaderEpoch(i32::MAX)) => {}
             Event::Compacted(id, retained) => env.oracle.on_compacted(id, self.id, &retained),
             Event::CommittedContent(id, content) => env.oracle.check_committed_content(id, self.id, &content),
             Event::Truncated { id, restart_at, truncate_to } => {
@@ -78,6 +89,7 @@ impl Process {
             }
             Event::Violation(id, text) => env.oracle.fail(id, format!("broker {}: {text}", self.id)),
             Event::Note(id, text) => env.trace.note_partition(id, || text),
+            Event::ClusterNote(text) => env.trace.note(|| text),
             Event::Share(share_event) => {
                 env.trace.note(|| format!("broker {} {share_event:?}", self.id));
                 env.oracle.on_share_event(share_event);
@@ -109,6 +121,9 @@ impl Process {
         }
         model.last_high_watermark = (epoch, high_watermark);
         env.trace.mix(high_watermark.0 as u64);
+        if env.oracle.is_outdated(id, epoch, &model.appended) {
+            return env.oracle.on_outdated_high_watermark(id, epoch, &model.appended, high_watermark);
+        }
         env.oracle.on_high_watermark(
             id,
             (self.id, epoch),
@@ -135,6 +150,7 @@ impl Process {
         if let Role::Leader { .. } = role
             && let Some(model) = env.machine.model(id)
         {
+            env.oracle.follow_unclean_leader(id, epoch, model.appended.end());
             env.oracle.on_partition_leader(id, epoch, (self.id, broker_epoch), &model.appended);
         }
     }

@@ -25,6 +25,7 @@ use coord::types::BrokerId;
 use storage::clock::{ClockGuard, MonotonicMs, ValidatedWallClockMs, WallClockMs};
 
 use super::message::{Address, Message};
+use super::mirroring::{Call, Target};
 use super::oracle::Oracle;
 use super::random::Random;
 use super::settings::{self, Settings};
@@ -57,6 +58,8 @@ impl Clock {
 #[derive(Debug)]
 pub(crate) enum Action {
     Send(Address, Message),
+    /// Sends a call to the other cluster.
+    Call(Target, Call),
     /// The process exits for this reason, and must be restarted.
     Exit(&'static str),
 }
@@ -67,6 +70,8 @@ pub(crate) enum Input {
     /// The periodic timer fired.
     Tick,
     Message(Address, Message),
+    /// A call from the other cluster.
+    Call(Call),
     /// A timer of one of the shard's tasks is due.
     ShardTimer,
 }
@@ -127,6 +132,7 @@ impl Process {
             Input::Tick => self.tick(env),
             // The woken tasks run below.
             Input::ShardTimer => {}
+            Input::Call(call) => call.0(env.machine.shard()),
             Input::Message(from, message) => self.receive(from, message, env),
         }
         self.run_shard(env);

@@ -61,6 +61,9 @@ impl Process {
                 Some(Response::NotCoordinator)
             }
             Request::CommitOffset(key, offset, member) => {
+                if let Some(model) = &mut env.oracle.mirroring {
+                    model.local_commits.insert((key.group.clone(), offset));
+                }
                 groups::commit_offset(env.machine.shard(), (from, correlation_id), key, offset, member);
                 None
             }
@@ -131,6 +134,7 @@ impl Process {
             .image()
             .topics()
             .filter(|topic| !topic.name.starts_with(crate::tiering::CLONE_PREFIX))
+            .filter(|topic| !topic.name.ends_with(coord::mirror::DIVERGED_SUFFIX))
         {
             for (index, partition) in topic.indexed_partitions() {
                 partitions.push(PartitionMetadata {
@@ -277,6 +281,8 @@ fn local_replica(
 ) -> Result<Rc<HostedReplica<SimDisk>>, ErrorCode> {
     let replica = env.machine.shard().replicas().get(&id);
     let serving = replica.filter(|replica| replica.is_stale_leader() || replica.role() != Role::Leaderless);
+    // The oracle has no history against which to check reads of discarded records.
+    let serving = serving.filter(|_| !env.is_outdated(id, epoch) && !env.oracle.is_truncating(id));
     let replica = serving.ok_or(ErrorCode::NOT_LEADER_OR_FOLLOWER)?;
     match epoch.cmp(&replica.leader_epoch()) {
         Ordering::Less => Err(ErrorCode::FENCED_LEADER_EPOCH),

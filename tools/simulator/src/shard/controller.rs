@@ -207,6 +207,7 @@ impl ControllerHost for Shard {
         let shard = Rc::clone(self);
         Box::pin(async move {
             shard.stop_on_log_error(applier::apply_records(&shard, &records).await).await;
+            shard.refresh_mirrors();
             Ok(())
         })
     }
@@ -229,6 +230,7 @@ impl ControllerHost for Shard {
         let shard = Rc::clone(self);
         Box::pin(async move {
             shard.stop_on_log_error(applier::apply_image(&shard, image).await).await;
+            shard.refresh_mirrors();
             Ok(())
         })
     }

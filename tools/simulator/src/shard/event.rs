@@ -15,6 +15,7 @@ use storage::{AbortedTransaction, Offset, PartitionLog, TopicIdPartition};
 
 use super::content::{LogContent, StoredBatch};
 use crate::message::{Address, Message};
+use crate::mirroring::{Call, Target};
 
 /// The sender and the correlation id of a client request.
 pub(crate) type ClientRequest = (Address, u64);
@@ -25,6 +26,8 @@ pub(crate) enum Event {
     Share(crate::queues::ShareEvent),
     /// An outgoing message.
     Send(Address, Message),
+    /// An outgoing call to the other cluster.
+    Call(Target, Call),
     /// The store has opened. Carries the recovered logs, until `Machine::next_event` takes them.
     Opened(Vec<(TopicIdPartition, LogContent)>),
     /// A log was created, restored from the bucket, or restarted at its tiered end. Carries its content.
@@ -91,6 +94,8 @@ pub(crate) enum Event {
     Violation(Option<TopicIdPartition>, String),
     /// A trace line about a partition.
     Note(TopicIdPartition, String),
+    /// A trace line about the cluster.
+    ClusterNote(String),
     /// Increments the named counter.
     Count(&'static str),
 }

@@ -12,6 +12,7 @@ use broker_engine::coordinators::groups::Groups;
 use broker_engine::data::append_queue::AppendQueue;
 use broker_engine::data::host::AppendHost;
 use broker_engine::metadata::MetadataHost;
+use broker_engine::mirror::MirrorState;
 use broker_engine::rejections::Rejections;
 use broker_engine::replication::event::ReplicaEvent;
 use broker_engine::replication::links::{self, InboundLinks};
@@ -102,6 +103,7 @@ pub(crate) struct Shard {
     pub(super) groups: Groups<Shard>,
     pub(super) remote: broker_engine::remote::RemoteState<Shard>,
     pub(super) schema_leader: broker_engine::schemas::SchemaLeader,
+    pub(super) mirrors: MirrorState<Shard>,
     pub(super) transactions: Transactions<Shard>,
     pub(super) znodes: Znodes<Shard>,
     pub rpc: PeerRpc,
@@ -160,6 +162,7 @@ impl Shard {
             share: Default::default(),
             remote: broker_engine::remote::RemoteState::new(super::remote::remote_settings(!seed)),
             schema_leader: Default::default(),
+            mirrors: MirrorState::new(crate::settings::MIRROR_TICK),
             groups: Groups::new(group_config(planted)),
             transactions: Transactions::new(transaction_config(first_epoch, planted)),
             znodes: Znodes::new(znode_settings(planted)),

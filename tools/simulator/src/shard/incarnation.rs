@@ -212,6 +212,7 @@ pub(super) async fn open(shard: &Rc<Shard>, config: StoreConfig) -> Result<(), S
         "the broker must be registered before its logs are opened"
     );
     super::remote::start(shard);
+    shard.refresh_mirrors();
     Ok(())
 }
 

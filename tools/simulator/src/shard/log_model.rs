@@ -77,6 +77,10 @@ impl LogModel {
         }
         self.durable = self.appended.clone();
         self.is_truncating = false;
+        // A resync of a mirror, or an unclean election, truncates committed records.
+        let kept_end = if restart_at.is_some() { self.appended.start() } else { self.appended.end() };
+        self.checked_end = self.checked_end.min(kept_end);
+        self.last_high_watermark.1 = self.last_high_watermark.1.min(kept_end);
         self.truncations += 1;
     }
 

@@ -9,11 +9,14 @@ use broker_engine::coordinators::groups::Groups;
 use broker_engine::metadata::MetadataHost;
 use broker_engine::metadata::shard_image::ShardImage;
 use broker_engine::znodes::leader;
-use coord::config::{ReplicationConfig, TopicDefaults, replication_config};
+use coord::config::{
+    MIRROR_ROLE, ROLE_COPY, ROLE_FENCED, ReplicationConfig, TopicDefaults, replication_config,
+};
 use coord::group::GroupCoordinator;
 use coord::replica::ReplicaConfig;
 use coord::transaction::TransactionCoordinator;
 use coord::znode::ZnodeCoordinator;
+use storage::config::WriteAccess;
 use storage::store::CommitEvent;
 use storage::{LogConfig, PartitionLog, TopicIdPartition};
 
@@ -37,6 +40,11 @@ impl MetadataHost for Shard {
         if let Some(ms) = topic_configs.get("delete.retention.ms") {
             config.delete_retention_ms = ms.parse().expect("delete.retention.ms is a number");
         }
+        config.access = match topic_configs.get(MIRROR_ROLE).map(String::as_str) {
+            Some(ROLE_COPY) => WriteAccess::Copy,
+            Some(ROLE_FENCED) => WriteAccess::Fenced,
+            _ => WriteAccess::Open,
+        };
         if topic_configs.contains_key("remote.storage.enable") {
             super::remote::tiered_config(config)
         } else {

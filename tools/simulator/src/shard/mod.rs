@@ -12,6 +12,7 @@
 //! | [`znodes`], `queues` | Hosting of the znode tree and share partitions |
 //! | [`compaction`], [`scrub`] | Compaction and the scrub |
 //! | [`remote`] | Hosting of tiered storage |
+//! | [`source`] | Hosting of mirrors, and their client of the other cluster |
 //! | [`moves`] | Moves of replicas between data directories |
 //! | [`damage`] | Injected file corruption |
 //! | [`link`], [`rpc`] | Links and requests to other brokers |
@@ -36,6 +37,7 @@ mod queues;
 mod remote;
 mod rpc;
 mod scrub;
+mod source;
 #[cfg(test)]
 mod tests;
 mod timers;

@@ -42,7 +42,8 @@ impl Shard {
     ) {
         let shard = Rc::clone(self);
         self.spawn(Box::pin(async move {
-            let response = broker_engine::schemas::handle(Rc::clone(&shard), frame).await.concat().into();
+            let response =
+                broker_engine::mirror::steps::handle(Rc::clone(&shard), frame).await.concat().into();
             shard.rpc.respond(from, connection, correlation_id, response);
         }));
     }

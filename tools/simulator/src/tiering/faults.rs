@@ -47,7 +47,7 @@ impl World {
     /// Injects a tiering fault that leaves the oracle's assumptions intact.
     pub(crate) fn inject_fault_under_load(&mut self) {
         match self.random.below(4) {
-            0 => self.copy_cluster_or_boot_copy(),
+            0 if self.oracle.mirroring.is_none() => self.copy_cluster_or_boot_copy(),
             _ => self.damage_chunk_with_local_copies(),
         }
     }

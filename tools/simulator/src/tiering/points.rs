@@ -18,7 +18,7 @@ use storage::{Offset, ProducerId, TopicIdPartition};
 
 use super::bucket::file_name;
 use super::{BucketClient, CLONE_PREFIX};
-use crate::message::{CLEANUP_POLICY, OFFSETS_TOPIC};
+use crate::message::{CLEANUP_POLICY, COMPACT, OFFSETS_TOPIC};
 use crate::oracle::Oracle;
 use crate::shard::StoredBatch;
 use crate::transactions::Work;
@@ -170,13 +170,14 @@ async fn check(oracle: &Oracle, store: BackupStore<'_>, id: RestorePointId) -> C
                 TopicIdPartition { topic_id: origin.id, ..id },
                 &offsets,
                 found,
-                topic.configs.contains_key(CLEANUP_POLICY),
+                topic.configs.get(CLEANUP_POLICY).is_some_and(|policy| policy == COMPACT),
             )
             .map_err(|error| format!("{id} {offsets:?}: {error}"))?;
             checked.logs.insert(id, offsets);
         }
     }
-    if id.is_complete && !oracle.checks_only_bucket {
+    // A copy's transactions and offsets are only as consistent as its last switch.
+    if id.is_complete && !oracle.checks_only_bucket && oracle.committed_image.mirrors().is_empty() {
         check_transactions(oracle, &point, &checked)?;
         check_order(oracle, &checked)?;
     }

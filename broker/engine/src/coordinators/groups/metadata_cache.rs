@@ -45,6 +45,7 @@ impl GroupMetadataCache {
             | MetadataRecord::BrokerFencing { .. }
             | MetadataRecord::ProducerIds { .. }
             | MetadataRecord::Backup(_)
+            | MetadataRecord::Mirror(_)
             | MetadataRecord::Tenures { .. }
             | MetadataRecord::SnapshotEnd { .. }
             | MetadataRecord::NodeDirectory(_)

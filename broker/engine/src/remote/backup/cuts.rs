@@ -44,7 +44,7 @@ pub(super) fn leadership_of(log: &PartitionLog<impl Disk>) -> Option<Leadership>
 }
 
 /// Like `leadership_of`, but `None` while the log's high watermark may be behind that of an earlier leader.
-pub(super) fn established_leadership<H: RemoteHost>(
+pub(crate) fn established_leadership<H: RemoteHost>(
     host: &H,
     log: &PartitionLog<H::Disk>,
 ) -> Option<Leadership> {
@@ -66,7 +66,7 @@ fn round<H: RemoteHost>(host: &H, token: u64) -> Option<RefMut<'_, Round<H::Disk
     .ok()
 }
 
-fn run_after<H: RemoteHost>(host: &Rc<H>, delay: Duration, action: impl FnOnce(&H) + 'static) {
+pub(crate) fn run_after<H: RemoteHost>(host: &Rc<H>, delay: Duration, action: impl FnOnce(&H) + 'static) {
     let shard = Rc::clone(host);
     host.spawn(Box::pin(async move {
         shard.sleep(delay).await;
@@ -96,7 +96,9 @@ pub(super) fn prepare<H: RemoteHost>(host: &Rc<H>, token: u64) -> Report {
     }
 }
 
-pub(super) fn pause<H: RemoteHost>(host: &Rc<H>, token: u64, timeout_ms: u32) -> Option<Report> {
+/// Pauses the shard's transaction coordinators until the guard is dropped. Reports the loaded ones, and their
+/// committing producers.
+pub(crate) fn pause_transactions(host: &impl RemoteHost) -> (oneshot::Sender<()>, Report) {
     let (coordinators, mut state) = (&host.transactions().coordinators, Report::default());
     for partition in coordinators.partitions() {
         partition.inspect(|coordinator| {
@@ -108,7 +110,11 @@ pub(super) fn pause<H: RemoteHost>(host: &Rc<H>, token: u64, timeout_ms: u32) ->
             state.committing.extend(coordinator.committing().map(ProducerId));
         });
     }
-    round(&**host, token).map(|mut round| round.pause = Some((coordinators.pause(), state)))?;
+    (coordinators.pause(), state)
+}
+
+pub(super) fn pause<H: RemoteHost>(host: &Rc<H>, token: u64, timeout_ms: u32) -> Option<Report> {
+    round(&**host, token).map(|mut round| round.pause = Some(pause_transactions(&**host)))?;
     run_after(host, Duration::from_millis(timeout_ms.into()), move |host| drop(resume(host, token)));
     Some(Report::default())
 }

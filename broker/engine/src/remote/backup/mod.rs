@@ -14,16 +14,16 @@
 //! also uses `tail` when it rebuilds its manifest.
 
 mod clone;
-mod cuts;
+pub(crate) mod cuts;
 mod fill;
 pub(super) mod lease;
 mod packer;
-mod points;
+pub(crate) mod points;
 mod restore;
 mod round;
 pub(super) mod scheduler;
-pub(super) mod steps;
-pub(super) mod tail;
+pub(crate) mod steps;
+pub(crate) mod tail;
 mod takeover;
 mod topic;
 pub(super) mod verify;

@@ -72,7 +72,7 @@ pub async fn list_points(host: &impl RemoteHost) -> Result<Vec<ListedPoint>, Bac
 }
 
 /// Loads a point and its metadata image.
-pub(super) async fn load(
+pub(crate) async fn load(
     backup_store: BackupStore<'_>,
     id: RestorePointId,
 ) -> Result<(RestorePoint, MetadataImage), RemoteError> {

@@ -8,6 +8,7 @@ use coord::metadata::decide::{Decision, begin_restore, check_restorable, restore
 use coord::metadata::{Backup, MetadataImage, MetadataRecord};
 use coord::remote::{Command, Report, Step};
 use futures::{StreamExt, TryStreamExt, stream};
+use storage::data_dir::FormatVersion;
 use storage::remote::RestorePoint;
 
 use super::points::{self, ChosenPoint, Selector};
@@ -167,6 +168,11 @@ pub async fn restore<H: RemoteHost>(
             "The restore point has ACLs, but this cluster has no authorizer and would ignore them.",
         ));
     }
+    if !image.mirrors().is_empty() && host.image().format_version() < FormatVersion::V3 {
+        return Err(BackupError::invalid(
+            "The restore point has mirrors, which need format version 3; see 'brokerctl cluster finalize'.",
+        ));
+    }
     if !options.is_forced {
         let newest =
             backup_store.points().await?.kept.into_iter().max_by_key(|newest| newest.time_ms).unwrap_or(id);
@@ -238,7 +244,7 @@ async fn run_to_completion<H: RemoteHost>(host: &Rc<H>) -> Result<(), TieringErr
     let (point, saved) = points::load(host.remote().backup_store(id)?, restoring.point).await?;
     let (mut entry, mut items) = (Vec::new(), 0);
     let pinned_defaults = differing_defaults(host, &point, &saved).await?;
-    for mut record in saved.snapshot() {
+    for mut record in saved.with_mirrors_suspended().snapshot() {
         if let MetadataRecord::Topic { name, configs, .. } = &mut record
             && !coord::names::is_internal(name)
         {

@@ -65,7 +65,7 @@ pub(super) async fn broadcast_step<H: RemoteHost>(
         .fold(Report::default(), Report::merge)
 }
 
-pub(super) fn active_brokers(host: &impl RemoteHost) -> Vec<BrokerId> {
+pub(crate) fn active_brokers(host: &impl RemoteHost) -> Vec<BrokerId> {
     host.image().brokers().filter(|broker| !broker.fenced).map(|broker| broker.id).collect()
 }
 
@@ -149,11 +149,19 @@ async fn run_job<H: RemoteHost>(
 
 /// Waits up to ten ticks for the shard's metadata image to reach `offset`.
 pub(super) async fn wait_for_metadata(host: &impl RemoteHost, offset: i64) -> Result<(), TieringError> {
+    reaches_metadata(host, offset, host.remote().settings.ticks(1))
+        .await
+        .then_some(())
+        .ok_or(TieringError::Outdated)
+}
+
+/// Whether the shard's metadata image reaches `offset` within ten ticks of the given length.
+pub(crate) async fn reaches_metadata(host: &impl RemoteHost, offset: i64, tick: std::time::Duration) -> bool {
     for _ in 0..100 {
         if host.image().next_offset() >= offset {
-            return Ok(());
+            return true;
         }
-        host.sleep(host.remote().settings.ticks(1) / 10).await;
+        host.sleep(tick / 10).await;
     }
-    Err(TieringError::Outdated)
+    false
 }

@@ -172,10 +172,18 @@ pub(in crate::remote) async fn abort_transactions<H: RemoteHost>(host: &Rc<H>, i
 /// See [`Step::AbortTransactions`].
 pub(super) async fn abort_on_shard<H: RemoteHost>(host: &Rc<H>, id: TopicIdPartition) -> Report {
     let Some(topic) = host.image().topic_by_id(id.topic_id).cloned() else { return Report::default() };
+    abort_matching(host, &|name, index| name == &*topic.name && index == id.partition.0).await
+}
+
+/// Aborts the open transactions of this shard's coordinators that include a matching topic and partition.
+pub(crate) async fn abort_matching<H: RemoteHost>(
+    host: &Rc<H>,
+    matches: &dyn Fn(&str, i32) -> bool,
+) -> Report {
     let mut report = Report::default();
     for partition in host.transactions().coordinators.partitions() {
         for transaction in partition
-            .inspect(|coordinator| coordinator.ids_with_open_transaction(&topic.name, id.partition.0))
+            .inspect(|coordinator| coordinator.ids_with_open_transaction(matches))
             .unwrap_or_default()
         {
             let abort = move |coordinator: &mut TransactionCoordinator, now, token| {

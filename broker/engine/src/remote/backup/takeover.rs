@@ -7,6 +7,7 @@
 use std::rc::Rc;
 
 use coord::metadata::decide::Decision;
+use coord::metadata::decide::mirrors::suspend_mirrors;
 use coord::metadata::{Backup, MetadataRecord};
 use storage::remote::{BackupStore, ClusterInfo, RemoteError, RestorePoints};
 
@@ -110,8 +111,14 @@ pub async fn reclaim<H: RemoteHost>(
     let owner = backup_store.next_owner(backup.owner).await?.saturating_add(host.random_bits() >> 32);
     write_cluster_info(&*host, backup_store, owner, false).await?;
     backup_store.claim(owner).await?;
-    let records = vec![MetadataRecord::Backup(Backup { owner, lease_epoch: 0, ..backup })];
-    submit(&host, move |_, _| Ok(Decision { records, reply: () })).await?;
+    let mut records = vec![MetadataRecord::Backup(Backup { owner, lease_epoch: 0, ..backup })];
+    submit(&host, move |image, _| {
+        if !is_takeover {
+            records.extend(suspend_mirrors(image));
+        }
+        Ok(Decision { records, reply: () })
+    })
+    .await?;
     host.remote().probe_signal.wake();
     broker_log::warn!(owner = format!("{owner:016x}"), "an operator has reclaimed the backup");
     Ok(plan)

@@ -1,13 +1,14 @@
-//! Changes of features and nodes, repairs, and restores.
+//! Changes of features and nodes, repairs, restores and mirrors.
 
 use coord::metadata::MetadataImage;
 use coord::types::BrokerId;
 use protocol::messages;
+use protocol::redact::HIDDEN;
 use serde_json::{Value, json};
 
 use super::{Described, Description, ResponseReader, Results, describe};
 use crate::api::call::Call;
-use crate::audit::Change;
+use crate::audit::{Change, clip};
 
 pub(super) fn update_features(call: &Call, image: &MetadataImage) -> Described {
     let request: messages::UpdateFeaturesRequest<'_> = call.decode()?;
@@ -151,4 +152,29 @@ pub(super) fn reclaim_backup(call: &Call, _: &MetadataImage) -> Described {
     }
     let new = json!({ "force": request.force });
     describe([Change::new("cluster", "", &Value::Null, &new)], whole!(ReclaimBackupResponse))
+}
+
+/// The settings of a mirror hold no secrets. Other values are hidden, because they may be misplaced ones.
+pub(super) fn alter_mirror(call: &Call, image: &MetadataImage) -> Described {
+    const SETTINGS: &str = "bootstrap.servers client.config bucket.config topics.include topics.exclude \
+        groups.include groups.exclude acls.include schemas.include max.bytes.per.second";
+    let request: messages::AlterMirrorRequest<'_> = call.decode()?;
+    if request.validate_only {
+        return Ok(None);
+    }
+    let status = image.mirrors().get(&request.name).map(|mirror| &mirror.status);
+    let old = status.map(|it| json!({ "state": it.phase.name(), "settings": it.definition.settings() }));
+    let settings = request.settings.iter().map(|setting| {
+        let is_known = SETTINGS.split_whitespace().any(|name| name == setting.name);
+        json!([clip(&setting.name), if is_known { clip(&setting.value) } else { HIDDEN.to_owned() }])
+    });
+    let new = json!({
+        "action": clip(&request.action),
+        "settings": settings.collect::<Value>(),
+        "topics": request.topics.iter().map(|topic| clip(&topic.name)).collect::<Value>(),
+        "consistent": request.is_consistent,
+        "keep_source": request.keeps_source,
+        "peer_cluster_id": Some(clip(&request.peer_cluster_id)).filter(|id| !id.is_empty()),
+    });
+    describe([Change::new("mirror", &request.name, &old.into(), &new)], whole!(AlterMirrorResponse))
 }

@@ -203,6 +203,7 @@ fn describer(key: ApiKey) -> Option<Describer> {
         ApiKey::RestoreTopic => cluster::restore_topic,
         ApiKey::CloneTopic => cluster::clone_topic,
         ApiKey::ReclaimBackup => cluster::reclaim_backup,
+        ApiKey::AlterMirror => cluster::alter_mirror,
         _ => return None,
     })
 }
@@ -232,7 +233,7 @@ mod tests {
     #[test]
     fn every_api_is_audited_or_declared_as_not_administrative() {
         let reads = "Fetch OffsetFetch FindCoordinator ApiVersions OffsetForLeaderEpoch ConsumerGroupDescribe \
-            ShareGroupDescribe StreamsGroupDescribe VerifyLog VerifyRestorePoint SchemaLog";
+            ShareGroupDescribe StreamsGroupDescribe VerifyLog VerifyRestorePoint SchemaLog TakeCut";
         let of_applications = "Produce CopyRecords JoinGroup Heartbeat SyncGroup SaslHandshake SaslAuthenticate \
             AddPartitionsToTxn AddOffsetsToTxn EndTxn \
             ShareFetch ShareAcknowledge GetTelemetrySubscriptions PushTelemetry \

@@ -20,6 +20,7 @@ use protocol::messages::delete_records::{
     DeleteRecordsPartitionResult, DeleteRecordsRequest, DeleteRecordsResponse, DeleteRecordsTopicResult,
 };
 use storage::Offset;
+use storage::config::WriteAccess;
 
 use crate::api::call::{Call, HandlerResult};
 use crate::shard::Shard;
@@ -88,7 +89,8 @@ async fn delete(
     timeout: Duration,
 ) -> Result<i64, ErrorCode> {
     let log = shard.log(&leader.id).ok_or(ErrorCode::NOT_LEADER_OR_FOLLOWER)?;
-    if !log.config().cleanup_delete {
+    // A mirror follows the log start of its source.
+    if !log.config().cleanup_delete || log.config().access == WriteAccess::Copy {
         return Err(ErrorCode::POLICY_VIOLATION);
     }
     let start = broker_engine::remote::delete_records(&shard, &log, before).await?;

@@ -2,6 +2,7 @@
 
 mod commit;
 mod expiry;
+mod mirror;
 mod pending;
 mod topic_ids;
 mod txn_commit;

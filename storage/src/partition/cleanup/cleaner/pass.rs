@@ -174,7 +174,7 @@ impl LogState {
             segments: &self.segments,
             clean_end: self.clean_end,
             log_start: self.log_start,
-            last_stable_offset: self.last_stable_offset(),
+            last_stable_offset: self.irreversible_end(),
             now_ms,
         }
     }
@@ -387,6 +387,7 @@ impl<D: Disk, H: CleanerHost> Pass<'_, D, H> {
         let is_cleanable = self.log.state.borrow().is_online()
             && !self.log.state.borrow().is_damaged()
             && !self.is_outdated()
+            && !self.log.state.borrow().is_frozen()
             && (self.log.state.borrow().config.tiering.is_none() || self.log.state.borrow().is_compacted());
         let flags = &self.shared().flags;
         match is_cleanable && !flags.closing.get() && flags.failed.borrow().is_none() {

@@ -28,6 +28,7 @@ use clap::{Args, Subcommand};
 use coord::health::ProblemKind;
 use coord::metadata::decide::FORMAT_VERSION;
 use protocol::error::ErrorCode;
+use protocol::messages::describe_mirrors::DescribedMirror;
 use protocol::uuid_text;
 use serde_json::json;
 use storage::data_dir::FormatVersion;
@@ -36,7 +37,7 @@ use super::table::{bytes_text, cell, count_text, list_text, write_table};
 use super::{CtlError, GlobalArgs};
 use crate::client::{
     Client, ClientError, ClusterBroker, ConfigResource, Feature, LogDir, Quorum, QuorumMember, ResourceKind,
-    Topic, UnavailableCoordinator,
+    Topic, UnavailableCoordinator, mirror_lag,
 };
 use health::PartitionHealth;
 use problems::BrokerProblems;
@@ -47,7 +48,7 @@ behind the leader. The leader of the metadata quorum is the active controller; o
 
 --check and --wait exit with code 1 if the quorum has no leader, a broker or voter is down, the quorum has two voters and an observer, \
 a partition is offline or under-replicated, a replica is damaged, a node has metadata that the quorum has lost, a broker has stray partitions, a broker rejects produce requests, tiered storage is failing, or a partition of __consumer_offsets has no working group coordinator. \
---check also fails for a blocked queue. \
+--check also fails for a blocked queue, and for the problems of mirrors. \
 Both need Describe on all topics, and Describe and DescribeConfigs on the cluster.";
 
 /// The interval between health checks with `--wait`.
@@ -100,7 +101,7 @@ impl ClusterArgs {
 }
 
 /// `30`, `30s`, `5m` or `1h`, in seconds.
-fn parse_wait(text: &str) -> Result<u64, String> {
+pub(super) fn parse_wait(text: &str) -> Result<u64, String> {
     let (number, factor) = match text.as_bytes().last() {
         Some(b's') => (&text[..text.len() - 1], 1),
         Some(b'm') => (&text[..text.len() - 1], 60),
@@ -166,11 +167,13 @@ fn show(args: &ClusterArgs, global: &GlobalArgs, out: &mut dyn Write) -> Result<
     }
 }
 
-/// The problems that fail the command. A blocked queue fails only `--check`: one application's configs must
-/// not stop a rolling restart.
+/// The problems that fail the command. Those of queues and mirrors fail only `--check`: neither one
+/// application's configs nor another cluster's outage must stop a rolling restart.
 fn failures(args: &ClusterArgs, cluster: &Cluster) -> Vec<String> {
     let mut problems = cluster.observation().problems();
-    problems.retain(|problem| args.check || problem.kind != ProblemKind::QueueBlocked);
+    problems.retain(|problem| {
+        args.check || !matches!(problem.kind, ProblemKind::QueueBlocked | ProblemKind::Mirror)
+    });
     problems.into_iter().map(|problem| problem.text).collect()
 }
 
@@ -236,9 +239,9 @@ fn describe(
     let min_insync_replicas = min_insync_replicas(&mut client, &under_replicated)?;
     let isrs_with_eligible_leaders = client.isrs_with_eligible_leaders(&under_replicated)?;
     let features = client.features()?;
-    let is_finalized =
-        features.iter().any(|feature| feature.name == FORMAT_VERSION && feature.level >= Some(2));
-    let format = if is_finalized { FormatVersion::V2 } else { FormatVersion::V1 };
+    let format_level =
+        features.iter().find(|feature| feature.name == FORMAT_VERSION).and_then(|feature| feature.level);
+    let format = if format_level >= Some(2) { FormatVersion::V2 } else { FormatVersion::V1 };
     let assessed =
         health::assess(&topics, &reassignments, &min_insync_replicas, &isrs_with_eligible_leaders, format);
     let (mut shown, rest): (Vec<_>, Vec<_>) =
@@ -253,18 +256,17 @@ fn describe(
         &mut client,
         brokers.iter().filter(|broker| !broker.info.is_fenced).map(|broker| broker.info.id),
     )?;
+    let mut broker_problems =
+        BrokerProblems::collect(&mut client, &brokers, &topics, &log_dirs, lacks_controller)?;
+    if format_level >= Some(3) && !lacks_controller {
+        broker_problems.collect_mirrors(&mut quorum_client)?;
+    }
     let cluster = Cluster {
         id: description.id,
         controller: description.controller,
         lacks_controller,
         quorum,
-        broker_problems: BrokerProblems::collect(
-            &mut client,
-            &brokers,
-            &topics,
-            &log_dirs,
-            lacks_controller,
-        )?,
+        broker_problems,
         partitions: shown,
         features,
         log_dirs,
@@ -381,6 +383,7 @@ impl Cluster {
         let rejection = |(broker, cause): &(i32, String)| json!({ "broker": broker, "cause": cause });
         let uncoordinated = |coordinator: &UnavailableCoordinator| json!({ "partition": coordinator.partition, "broker": coordinator.broker, "error": coordinator.code.name() });
         let feature = |feature: &Feature| json!({ "name": feature.name, "level": feature.level, "min": feature.min, "max": feature.max });
+        let mirror = |mirror: &DescribedMirror<'_>| json!({ "name": mirror.name, "state": mirror.state, "topics": mirror.topics.len(), "lag": mirror_lag(&mirror.topics) });
         let dir = |dir: &LogDir| {
             json!({
                 "broker": dir.broker, "path": dir.path, "replicas": dir.replicas.len(), "bytes": used_bytes(dir),
@@ -403,6 +406,7 @@ impl Cluster {
             "produce_refused": self.broker_problems.produce_rejections.iter().map(rejection).collect::<Vec<_>>(),
             "groups_not_coordinated": self.broker_problems.unavailable_coordinators.iter().map(uncoordinated).collect::<Vec<_>>(),
             "damaged_replicas": self.broker_problems.damaged.iter().map(super::log::damage_json).collect::<Vec<_>>(),
+            "mirrors": self.broker_problems.mirrors.iter().map(mirror).collect::<Vec<_>>(),
             "partition_counts": {
                 "all": self.partitions.len(),
                 "offline": self.count(|health| health.is_offline),
@@ -438,6 +442,10 @@ impl Cluster {
         }
         self.write_quorum(out)?;
         self.write_partitions(out)?;
+        if !self.broker_problems.mirrors.is_empty() {
+            writeln!(out)?;
+            super::mirror::write_summary(&self.broker_problems.mirrors, out)?;
+        }
         if self.verbose && !self.features.is_empty() {
             let row = |feature: &Feature| {
                 vec![feature.name.clone(), cell(feature.level), format!("{}..{}", feature.min, feature.max)]

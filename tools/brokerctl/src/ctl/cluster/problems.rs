@@ -11,6 +11,7 @@ use coord::health::{Member, Observation, PartitionProblems, Problem, ProblemKind
 use coord::metadata::advertised::{Advertised, is_loopback, listener_problems};
 use protocol::client::text::printable;
 use protocol::error::ErrorCode;
+use protocol::messages::describe_mirrors::DescribedMirror;
 
 use super::super::log::damage_text;
 use super::super::table::{count_text, list_text};
@@ -36,6 +37,7 @@ pub(crate) struct BrokerProblems {
     pub strays: Vec<(i32, usize)>,
     /// The number of offline data directories, by broker.
     pub offline_directories: BTreeMap<i32, usize>,
+    pub mirrors: Vec<DescribedMirror<'static>>,
 }
 
 impl BrokerProblems {
@@ -83,6 +85,17 @@ impl BrokerProblems {
         Ok(broker_problems)
     }
 
+    /// Queries the active controller, which must support mirrors.
+    pub(crate) fn collect_mirrors(&mut self, client: &mut Client) -> Result<(), ClientError> {
+        match client.retry(async |client| client.describe_mirrors(None).await) {
+            Err(error) if error.code() == Some(ErrorCode::CLUSTER_AUTHORIZATION_FAILED) => {
+                self.authorization_error.get_or_insert(error.to_string());
+            }
+            mirrors => self.mirrors = mirrors?,
+        }
+        Ok(())
+    }
+
     /// One problem for each broker and kind.
     pub(crate) fn problems(&self) -> Vec<Problem> {
         let rejections = self.produce_rejections.iter();
@@ -120,6 +133,15 @@ impl BrokerProblems {
                 .map(|(broker, count)| Problem::directories_offline(*broker, *count)),
         );
         problems.extend(self.strays.iter().map(|(broker, count)| Problem::strays(*broker, *count)));
+        for mirror in &self.mirrors {
+            problems.extend(mirror.problems.iter().filter(|problem| problem.is_failure).map(|problem| {
+                Problem::mirror(
+                    &printable(&mirror.name),
+                    &printable(&problem.topic),
+                    &printable(&problem.message),
+                )
+            }));
+        }
         let authorization_error = self
             .authorization_error
             .iter()

@@ -262,6 +262,36 @@ pub static BROKER_ALERTS: &[Alert] = &[
         "5m",
         "[hanging transactions](troubleshoot.md#a-transaction-hangs) block `read_committed` consumers",
     ),
+    critical(
+        "MirrorBothWritable",
+        "broker_mirror_problems{kind=\"both_writable\"} > 0",
+        "1m",
+        "after a [switch](mirroring.md), both clusters accept writes to the same topics; stop the former source's producers, and see `brokerctl mirror describe`",
+    ),
+    critical(
+        "MirrorDiverged",
+        "broker_mirror_problems{kind=\"diverged\"} > 0",
+        "0s",
+        "the source has lost or replaced mirrored records, so copying has stopped and this cluster may hold their only copy; `brokerctl mirror resync` saves them and continues",
+    ),
+    alert(
+        "MirrorFails",
+        "broker_mirror_problems{kind!=\"notice\"} > 0",
+        "5m",
+        "a failover would lack records, topics or other state; `brokerctl mirror describe` gives the cause and the remedy",
+    ),
+    alert(
+        "MirrorFallsBehind",
+        "sum by (job, mirror) (delta(broker_mirror_lag_records[15m])) > 0 and sum by (job, mirror) (broker_mirror_lag_records) > 10000",
+        "15m",
+        "a mirror's lag keeps growing, and a failover would lack these records; check the link and the mirror's `--max-rate`",
+    ),
+    alert(
+        "MirrorStalled",
+        "broker_mirror_state{state!=\"mirroring\",state!=\"stopped\"} > 0",
+        "30m",
+        "a mirror is paused, fenced or in the middle of a switch; `brokerctl mirror describe` says how to continue",
+    ),
 ];
 
 pub static CLUSTER_ALERTS: &[Alert] = &[

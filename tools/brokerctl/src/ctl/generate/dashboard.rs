@@ -275,6 +275,29 @@ pub static ROWS: &[(&str, &[Panel])] = &[
             ),
         ],
     ),
+    (
+        "Mirrors",
+        &[
+            panel(
+                "Mirror lag",
+                "none",
+                &[("sum by (mirror) (broker_mirror_lag_records{job=~\"$job\"})", "{{mirror}}")],
+            ),
+            panel(
+                "Mirrored bytes",
+                "Bps",
+                &[(
+                    "sum by (mirror) (rate(broker_mirror_copied_bytes_total{job=~\"$job\"}[$__rate_interval]))",
+                    "{{mirror}}",
+                )],
+            ),
+            panel(
+                "Time since the source responded",
+                "s",
+                &[("max by (mirror) (broker_mirror_seconds_since_contact{job=~\"$job\"})", "{{mirror}}")],
+            ),
+        ],
+    ),
 ];
 
 /// The number of columns in Grafana's grid.

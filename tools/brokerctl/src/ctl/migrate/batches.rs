@@ -5,8 +5,9 @@
 //! records leave gaps, which are filled with empty batches. The target log therefore has the source's end
 //! offset, and committed offsets are valid in both clusters.
 
+pub(crate) use coord::mirror::batches::ConvertError;
 use protocol::client::isolation::AbortedTransactions;
-use protocol::records::{BatchError, copy_without_producer, fill_gap, iter_batches};
+use protocol::records::{copy_without_producer, fill_gap, iter_batches};
 
 /// Batches to append to a target partition.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -16,36 +17,6 @@ pub(crate) struct ConvertedBatches {
     /// The target's log end offset after the append.
     pub end: i64,
     pub record_count: u64,
-}
-
-#[derive(Debug, thiserror::Error)]
-pub(crate) enum ConvertError {
-    /// A batch is corrupt or has a legacy message format.
-    #[error("cannot read the record batch at offset {offset}: {error}{}", old_format_hint(error))]
-    Unreadable {
-        /// The fetch offset, or the end offset of the preceding batch.
-        offset: i64,
-        error: BatchError,
-    },
-    /// The target log ends inside a source batch.
-    #[error(
-        "the target partition ends at offset {end}, inside the source batch that starts at {base_offset}, so it is not a copy of this partition"
-    )]
-    EndInsideBatch {
-        /// The target's log end offset.
-        end: i64,
-        /// The base offset of the source batch.
-        base_offset: i64,
-    },
-}
-
-fn old_format_hint(error: &BatchError) -> &'static str {
-    match error {
-        BatchError::OldMagic(_) => {
-            "; it uses a message format older than Kafka 0.11, which source brokers keep writing if log.message.format.version says so"
-        }
-        _ => "",
-    }
 }
 
 /// Converts the records fetched at `position` for a target log that ends at `target_end`, which is at most

@@ -13,7 +13,7 @@ use super::tracker::{PartitionProgress, ProgressTracker, StopReason};
 use crate::client::{Client, ClientError, CommittedOffset, CommittedOffsets, TopicPartition};
 
 /// The group whose offsets are the checkpoints.
-pub(crate) const GROUP: &str = "__brokerctl_migrate";
+pub(crate) const GROUP: &str = coord::mirror::CHECKPOINT_GROUP;
 
 /// Identifies the last source batch that was verified. A log loses only its tail, so while this batch is
 /// unchanged, all earlier ones are.

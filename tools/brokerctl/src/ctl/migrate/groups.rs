@@ -6,7 +6,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use coord::mirror::groups::clamped;
 use protocol::error::ErrorCode;
+use storage::Offset;
 
 use super::selection::SelectionArgs;
 use super::tracker::ProgressTracker;
@@ -60,8 +62,7 @@ impl GroupSync {
             let desired: BTreeMap<TopicPartition, CommittedOffset> = committed
                 .into_iter()
                 .filter_map(|(partition, committed)| {
-                    // An offset beyond the copy's log end offset would trigger the consumer's offset reset.
-                    let offset = committed.offset.min(*ends.get(&partition)?);
+                    let offset = clamped(Offset(committed.offset), Offset(*ends.get(&partition)?)).0;
                     Some((partition, CommittedOffset { offset, ..committed }))
                 })
                 .collect();

@@ -3,10 +3,11 @@
 
 use std::collections::BTreeMap;
 
+use coord::mirror::configs::TargetConfig;
 use protocol::error::ErrorCode;
 use protocol::uuid_text;
 
-use super::configs::{self, ConfigToCopy, TargetConfig};
+use super::configs::{self, ConfigToCopy};
 use super::fail_on_problems;
 use super::mismatch::{Mark, Mismatch};
 use super::selection::SelectionArgs;

@@ -1,12 +1,11 @@
 //! The selection of topics and groups to migrate.
 
+use std::sync::OnceLock;
+
 use clap::Args;
 
 use crate::client::{GroupListing, Topic};
-use crate::ctl::pattern::Pattern;
-
-/// The name prefix of topics that are internal to brokers and management tools.
-const INTERNAL_PREFIX: &str = "__";
+use coord::mirror::{Pattern, Selection};
 
 /// Options that select topics and groups.
 #[derive(Debug, Clone, Args)]
@@ -31,6 +30,8 @@ pub(crate) struct SelectionArgs {
     /// literal ACLs]
     #[arg(long, global = true, conflicts_with = "no_access", help_heading = "Selection")]
     all_access: bool,
+    #[arg(skip)]
+    selection: OnceLock<Selection>,
 }
 
 impl SelectionArgs {
@@ -39,60 +40,27 @@ impl SelectionArgs {
         self.all_access || self.topics.is_empty()
     }
 
+    fn selection(&self) -> &Selection {
+        self.selection.get_or_init(|| Selection {
+            topics: self.topics.clone(),
+            excluded_topics: self.excluded_topics.clone(),
+            groups: self.groups.clone(),
+            excluded_groups: self.excluded_groups.clone(),
+            skips_diverged: false,
+        })
+    }
+
     pub(crate) fn includes_topic(&self, topic: &Topic) -> bool {
-        let matches = |patterns: &[Pattern]| patterns.iter().any(|pattern| pattern.matches(&topic.name));
-        let is_selected = match topic.name.starts_with(INTERNAL_PREFIX) {
-            // Such topics may belong to tools and be meaningless in another cluster, so they must be selected
-            // explicitly.
-            true => {
-                let explicit = self.topics.iter().filter(|pattern| pattern.starts_with(INTERNAL_PREFIX));
-                explicit.clone().any(|pattern| pattern.matches(&topic.name))
-            }
-            false => self.topics.is_empty() || matches(&self.topics),
-        };
-        !topic.is_internal && is_selected && !matches(&self.excluded_topics)
+        self.selection().includes_topic(&topic.name, topic.is_internal)
     }
 
     /// The topics that were selected by literal name rather than by pattern.
     pub(crate) fn topic_names(&self) -> impl Iterator<Item = &str> {
-        self.topics.iter().filter_map(Pattern::name)
+        self.selection().topic_names()
     }
 
     /// Share groups are never migrated, because they have no committed offsets.
     pub(crate) fn includes_group(&self, group: &GroupListing) -> bool {
-        let matches = |patterns: &[Pattern]| patterns.iter().any(|pattern| pattern.matches(&group.id));
-        let is_selected = self.groups.is_empty() || matches(&self.groups);
-        group.kind != "share"
-            && group.id != super::checkpoints::GROUP
-            && is_selected
-            && !matches(&self.excluded_groups)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn selected<'a>(args: &[&str], names: &[&'a str]) -> Vec<&'a str> {
-        #[derive(clap::Parser)]
-        struct TestCli {
-            #[command(flatten)]
-            selection: SelectionArgs,
-        }
-        let cli = <TestCli as clap::Parser>::parse_from(["migrate"].iter().chain(args));
-        let topic = |name: &str| Topic { name: name.to_owned(), ..Topic::default() };
-        names.iter().copied().filter(|name| cli.selection.includes_topic(&topic(name))).collect()
-    }
-
-    #[test]
-    fn double_underscore_topics_are_excluded_unless_selected_explicitly() {
-        let names = ["orders", "_schemas", "__amazon_msk_canary", "payments"];
-        assert_eq!(selected(&[], &names), ["orders", "_schemas", "payments"]);
-        assert_eq!(selected(&["--topic", "*s"], &names), ["orders", "_schemas", "payments"]);
-        assert_eq!(selected(&["--topic", "__a*"], &names), ["__amazon_msk_canary"]);
-        assert_eq!(
-            selected(&["--exclude-topic", "/_.*/", "--exclude-topic", "orders"], &names),
-            ["payments"]
-        );
+        group.kind != "share" && self.selection().includes_group(&group.id)
     }
 }

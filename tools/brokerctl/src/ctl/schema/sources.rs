@@ -1,11 +1,11 @@
 //! Reads the whole state of a registry.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::path::Path;
 
 use kafka_client::{Consumer, ConsumerConfig, ConsumerEvent, LogPosition, OffsetSpec, check};
 use protocol::ErrorCode;
-use schemas::registry::{Record, Replica, State, Version, subject};
+use schemas::registry::{Record, Replica, SourceLog, State, Version, subject};
 use serde_json::{Value, json};
 
 use super::api::{Registry, escaped, setting_path};
@@ -48,7 +48,7 @@ pub(crate) fn from_cluster(client: &mut Client) -> Result<State, CtlError> {
 
 /// Loads the schema topic of Confluent's registry, Karapace or Redpanda.
 pub(crate) fn from_topic(client: &mut Client, name: &str) -> Result<LoadedRegistry, CtlError> {
-    let (topic, mut loaded) = (client.topic(name, false)?, LoadedRegistry::default());
+    let (topic, mut log) = (client.topic(name, false)?, SourceLog::default());
     let config = ConsumerConfig {
         from: LogPosition::Spec(OffsetSpec::Earliest),
         until: None,
@@ -60,36 +60,16 @@ pub(crate) fn from_topic(client: &mut Client, name: &str) -> Result<LoadedRegist
     };
     let mut consumer = Consumer::new([(name.to_owned(), topic.clone())].into(), config);
     topic.topic_partitions().for_each(|partition| consumer.assign(partition, None));
-    // By key: a later record may still replace an invalid one.
-    let mut invalid = BTreeMap::new();
     while !consumer.is_finished() {
         client.poll(&mut consumer, |event| {
-            let ConsumerEvent::Record(_, record) = event else { return Ok(()) };
-            let key: Value = serde_json::from_slice(record.key.unwrap_or_default()).unwrap_or_default();
-            // Redpanda ignores a write that has lost a race for its offset.
-            let is_lost = record.value.is_some()
-                && key["seq"].as_i64().is_some_and(|expected| expected != record.offset);
-            if is_lost || !key["keytype"].is_string() {
-                loaded.replay(None);
-                return Ok::<(), CtlError>(());
+            if let ConsumerEvent::Record(_, record) = event {
+                log.replay(record.offset, record.key, record.value);
             }
-            let identity = ["keytype", "subject", "version", "context"].map(|field| key[field].to_string());
-            loaded.ignored += usize::from(invalid.remove(&identity).is_some());
-            match Record::decode(record.key, record.value) {
-                Ok(decoded) => loaded.replay(decoded),
-                // The tombstone of an invalid key.
-                Err(_) if record.value.is_none() => loaded.replay(None),
-                Err(error) => drop(invalid.insert(identity, (record.offset, error.to_string()))),
-            }
-            Ok(())
+            Ok::<(), CtlError>(())
         })?;
     }
-    match invalid.into_values().min() {
-        None => Ok(loaded),
-        Some((offset, error)) => Err(CtlError::Data(format!(
-            "{name} at offset {offset}: {error}; delete it permanently in the source, or produce a tombstone for its key"
-        ))),
-    }
+    log.check(name).map_err(CtlError::Data)?;
+    Ok(LoadedRegistry { state: log.state, ignored: log.ignored })
 }
 
 pub(crate) fn read_text(path: &Path) -> Result<String, CtlError> {

@@ -10,8 +10,8 @@ use serde_json::json;
 use super::{expand_patterns, parse_entry};
 use crate::client::{Client, ConfigChange, ConfigOperation, ConfigResource, OffsetSpec, ResourceKind};
 use crate::ctl::CtlError;
-use crate::ctl::pattern::Pattern;
 use crate::ctl::table::count_text;
+use coord::mirror::Pattern;
 
 /// Options of `topic alter`.
 #[derive(Debug, Args)]

@@ -16,9 +16,9 @@ use std::io::{BufRead, Write};
 
 use clap::Subcommand;
 
-use super::pattern::Pattern;
 use super::{CtlError, GlobalArgs, prompt};
 use crate::client::{Client, Topic};
+use coord::mirror::Pattern;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum TopicCommand {

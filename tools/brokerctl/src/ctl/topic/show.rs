@@ -11,8 +11,8 @@ use crate::client::{
     Client, ClientError, ConfigResource, OffsetSpec, PartitionsByBroker, ResourceKind, Topic, TopicPartition,
 };
 use crate::ctl::CtlError;
-use crate::ctl::pattern::Pattern;
 use crate::ctl::table::{bytes_text, cell, count_text, list_text, write_table};
+use coord::mirror::Pattern;
 
 pub(crate) fn list(
     client: &mut Client,

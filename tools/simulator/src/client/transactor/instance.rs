@@ -291,7 +291,8 @@ impl Instance {
             (Step::Write(index), Response::Produced(Ok(offset))) => self.on_written(index, *offset, env),
             (Step::CommitOffset | Step::Rewind, Response::OffsetCommitted(ErrorCode::NONE)) => {
                 self.complete(step, []);
-                if step == Step::CommitOffset && env.random.one_in(12) {
+                // With two clusters, the position alone must tell which transactions are committed.
+                if step == Step::CommitOffset && env.oracle.mirroring.is_none() && env.random.one_in(12) {
                     self.steps.remove(&Step::End(true));
                     self.steps.insert(Step::Rewind);
                 }

@@ -1,0 +1,268 @@
+//! AlterMirror: learns from the source what a command depends on, and submits the command.
+
+use std::rc::Rc;
+
+use coord::CoordError;
+use coord::metadata::decide::mirrors::{Command, Failback, Link, Outcome, Peer, PeerSwitch, alter_mirror};
+use coord::metadata::mirror::{
+    Definition, Mirror, Phase, Problem, ProblemKind, SourceLocation, Switch, summarize, topics_text,
+};
+use coord::mirror::{ProducerIdMap, Selection};
+use futures::FutureExt;
+use futures::future::LocalBoxFuture;
+use protocol::messages::{AlterMirrorRequest, AlterMirrorResponse};
+
+use crate::controller::ControllerError;
+use crate::controller::commands::submit;
+use crate::mirror::source::{PeerMirror, Source, SourceCluster, SourceError};
+use crate::mirror::{BoxedDecision, MirrorHost, sync};
+
+/// The time that a command may spend on the source. A forwarded request may take a little longer.
+const SOURCE_TIMEOUT_TICKS: u32 = 26;
+
+type Settings = [(String, String)];
+
+/// Drops the source's error code, which would be mistaken for this cluster's.
+fn unusable(error: SourceError) -> CoordError {
+    CoordError::InvalidConfig(format!("Cannot use the source: {error}"))
+}
+
+/// Executes a request on the active controller.
+pub fn alter<'a, H: MirrorHost>(
+    host: &'a Rc<H>,
+    request: &'a AlterMirrorRequest<'_>,
+) -> LocalBoxFuture<'a, AlterMirrorResponse<'static>> {
+    let lines = |lines: Vec<String>| lines.into_iter().map(Into::into).collect();
+    let respond = move |outcome: Result<Outcome, ControllerError>| match outcome {
+        Ok(Outcome { effects, warnings }) => {
+            AlterMirrorResponse { effects: lines(effects), warnings: lines(warnings), ..Default::default() }
+        }
+        Err(error) => AlterMirrorResponse {
+            error_code: error.code().0,
+            error_message: Some(error.to_string().into()),
+            ..Default::default()
+        },
+    };
+    execute(host, request).map(respond).boxed_local()
+}
+
+async fn execute<H: MirrorHost>(
+    host: &Rc<H>,
+    request: &AlterMirrorRequest<'_>,
+) -> Result<Outcome, ControllerError> {
+    let mut found = Outcome::default();
+    let prepared =
+        host.timeout(SOURCE_TIMEOUT_TICKS * host.mirrors().tick, prepare(host, request, &mut found)).await;
+    let command = prepared
+        .unwrap_or_else(|| Err(unusable(SourceError::Unreachable("it does not respond".to_owned()))))?;
+    let (name, validate_only) = (request.name.to_string(), request.validate_only);
+    let decide: BoxedDecision<_> = Box::new(move |image, _| {
+        let mut decision = alter_mirror(image, &name, command)?;
+        decision.records.retain(|_| !validate_only);
+        Ok(decision)
+    });
+    let mut outcome = submit(host, decide).await?;
+    outcome.effects.extend(found.effects);
+    outcome.warnings.extend(found.warnings);
+    Ok(outcome)
+}
+
+/// Builds the command, and adds what it learns on the way to `found`.
+async fn prepare<H: MirrorHost>(
+    host: &Rc<H>,
+    request: &AlterMirrorRequest<'_>,
+    found: &mut Outcome,
+) -> Result<Command, CoordError> {
+    let (name, own) = (&*request.name, host.image().mirrors().get(&request.name).cloned());
+    let own = own.as_deref();
+    let existing =
+        || own.ok_or_else(|| CoordError::ResourceNotFound(format!("Mirror {name} does not exist.")));
+    let settings: Vec<_> =
+        request.settings.iter().map(|it| (it.name.to_string(), it.value.to_string())).collect();
+    // A cluster that is restored from a backup must not reuse a generation.
+    let min_generation = host.wall_clock_ms().0;
+    let peer = Peer {
+        cluster_id: request.peer_cluster_id.to_string(),
+        producer_id_key: request.producer_id_key,
+        generation: request.generation,
+    };
+    if matches!(&*request.action, "promote" | "failover") {
+        let is_left_behind =
+            |problem: &&Problem| matches!(problem.kind, ProblemKind::Sync | ProblemKind::TopicSkipped);
+        found.warnings.extend(
+            existing()?.problems.iter().filter(is_left_behind).map(|problem| problem.message.clone()),
+        );
+    }
+    Ok(match &*request.action {
+        "create" if own.is_some() => {
+            return Err(CoordError::DuplicateResource(format!("Mirror {name} already exists.")));
+        }
+        "create" => create(host, name, &settings, found).await?,
+        "update" => Command::Update(update(host, existing()?, &settings).await?),
+        "pause" => Command::Pause,
+        "resume" => Command::Resume,
+        "promote" => {
+            let reverse = define(&existing()?.status.definition.reversed(), &settings)?;
+            Command::Promote { reverse, min_generation }
+        }
+        "failover" => Command::Failover {
+            is_consistent: request.is_consistent,
+            keeps_source: request.keeps_source,
+            min_generation,
+        },
+        "failback" => Command::Failback(failback(host, name, own, &settings).await?),
+        "resync" => Command::Resync(request.topics.iter().map(|topic| topic.name.to_string()).collect()),
+        "delete" => Command::Delete,
+        "fence" => {
+            let mut definition = define(&Definition::selecting_all(), &settings)?;
+            if let (SourceLocation::Unknown, Some(own)) = (&definition.source, own) {
+                definition.source = own.status.definition.source.clone();
+            }
+            let links = request.topics.iter().map(|topic| Link {
+                topic_id: topic.topic_id,
+                peer_topic_id: topic.peer_topic_id,
+                fork_offsets: Vec::new(),
+            });
+            Command::Fence(definition, peer, links.collect())
+        }
+        "unfence" => Command::Unfence(peer),
+        _ => return Err(CoordError::InvalidRequest("Unknown action for a mirror.".to_owned())),
+    })
+}
+
+pub(super) fn cluster_id(host: &impl MirrorHost) -> String {
+    protocol::uuid_text(host.image().cluster_id())
+}
+
+fn define(base: &Definition, settings: &Settings) -> Result<Definition, CoordError> {
+    let definition = base.with_settings(settings)?;
+    Selection::new(&definition)
+        .map_err(|reason| CoordError::InvalidConfig(format!("Invalid pattern {reason}")))?;
+    Ok(definition)
+}
+
+/// Connects to a source, and checks that it is another cluster.
+async fn connect<H: MirrorHost>(
+    host: &Rc<H>,
+    definition: &Definition,
+    pinned_id: Option<&str>,
+) -> Result<(Rc<dyn Source>, SourceCluster), CoordError> {
+    let invalid = |message: String| Err(CoordError::InvalidConfig(message));
+    if definition.source == SourceLocation::Unknown {
+        return invalid("The other cluster's address is unknown. Pass it with --from.".to_owned());
+    }
+    let source = host.open_source(definition, pinned_id);
+    let cluster = source.describe(None).await.map_err(unusable)?;
+    match (&cluster.cluster_id, pinned_id) {
+        (id, _) if *id == cluster_id(&**host) => {
+            invalid("The source is this cluster, which cannot mirror itself.".to_owned())
+        }
+        (id, Some(pinned)) if id != pinned => invalid(format!(
+            "These settings lead to cluster {id}, but the mirror's source is cluster {pinned}."
+        )),
+        _ => Ok((source, cluster)),
+    }
+}
+
+/// The other cluster, with what its `mirror` of this one knows.
+fn peer(host: &impl MirrorHost, cluster: &SourceCluster, mirror: Option<&PeerMirror>) -> Peer {
+    let new_key = ProducerIdMap::new(&cluster.cluster_id, &cluster_id(host)).0;
+    Peer {
+        cluster_id: cluster.cluster_id.clone(),
+        producer_id_key: mirror.map_or(new_key, |mirror| mirror.producer_id_key),
+        generation: mirror.map_or(0, |mirror| mirror.generation),
+    }
+}
+
+async fn create<H: MirrorHost>(
+    host: &Rc<H>,
+    name: &str,
+    settings: &Settings,
+    found: &mut Outcome,
+) -> Result<Command, CoordError> {
+    let definition = define(&Definition::selecting_all(), settings)?;
+    let (source, cluster) = connect(host, &definition, None).await?;
+    let (topics, problems) = sync::plan(host, &definition, &*source).await.map_err(unusable)?;
+    let mirror = match source.peer_mirror(name.to_owned()).await {
+        // Only a switch needs the permission to describe the source's mirrors.
+        Err(SourceError::Unsupported(_) | SourceError::Rejected(..)) => None,
+        mirror => mirror.map_err(unusable)?,
+    };
+    if mirror
+        .as_ref()
+        .is_some_and(|mirror| !is_stopped(mirror) || mirror.source_cluster_id != cluster_id(&**host))
+    {
+        return Err(CoordError::InvalidConfig(format!(
+            "The source has a mirror named {name}, but a switch needs that name in both clusters. Choose another."
+        )));
+    }
+    match topics.iter().map(String::as_str).collect::<Vec<_>>() {
+        names if names.is_empty() => found.warnings.push("There is no topic to copy yet.".to_owned()),
+        names => found.effects.push(format!("It creates read-only copies of {}.", topics_text(&names))),
+    }
+    found
+        .warnings
+        .extend(summarize(problems.into_iter().collect()).into_iter().map(|problem| problem.message));
+    Ok(Command::Create(definition, peer(&**host, &cluster, mirror.as_ref())))
+}
+
+async fn update<H: MirrorHost>(
+    host: &Rc<H>,
+    own: &Mirror,
+    settings: &Settings,
+) -> Result<Definition, CoordError> {
+    let definition = define(&own.status.definition, settings)?;
+    if definition.source != own.status.definition.source {
+        connect(host, &definition, Some(&own.status.source_cluster_id)).await?;
+    }
+    Ok(definition)
+}
+
+async fn failback<H: MirrorHost>(
+    host: &Rc<H>,
+    name: &str,
+    own: Option<&Mirror>,
+    settings: &Settings,
+) -> Result<Failback, CoordError> {
+    let status = own.map(|own| &own.status);
+    let mut definition =
+        define(status.map_or(&Definition::selecting_all(), |own| &own.definition), settings)?;
+    let (source, cluster) = connect(host, &definition, status.map(|own| &*own.source_cluster_id)).await?;
+    let mirror = match source.peer_mirror(name.to_owned()).await {
+        Err(SourceError::Unsupported(_)) => None,
+        mirror => mirror.map_err(unusable)?,
+    };
+    // A restore changes a cluster's id, but not those of its topics.
+    let mirror = mirror.filter(|mirror| {
+        mirror.source_cluster_id == cluster_id(&**host)
+            || mirror.topics.iter().any(|topic| host.image().topic_by_id(topic.source_topic_id).is_some())
+    });
+    if let (None, Some(mirror)) = (own, &mirror) {
+        definition =
+            define(&Definition::selecting_all().with_settings(&mirror.settings)?.reversed(), settings)?;
+    }
+    let mut peer = peer(&**host, &cluster, mirror.as_ref());
+    peer.producer_id_key = status.map_or(peer.producer_id_key, |own| own.producer_id_key);
+    let peer_switch = match &mirror {
+        None => PeerSwitch::NoMirror,
+        Some(mirror) if is_stopped(mirror) => PeerSwitch::Stopped,
+        Some(_) => PeerSwitch::NotStopped,
+    };
+    let links = mirror.into_iter().flat_map(|mirror| mirror.topics).map(|topic| Link {
+        topic_id: topic.source_topic_id,
+        peer_topic_id: topic.topic_id,
+        fork_offsets: topic.fork_offsets,
+    });
+    Ok(Failback {
+        own_generation: status.map(|own| own.generation),
+        definition,
+        peer,
+        peer_switch,
+        links: links.collect(),
+        partition_counts: cluster.topics.iter().map(|topic| (topic.id, topic.leaders.len())).collect(),
+    })
+}
+
+fn is_stopped(mirror: &PeerMirror) -> bool {
+    mirror.state == Phase::Stopped(Switch::Failover).name()
+}

@@ -1,0 +1,167 @@
+//! A promotion: ends the source's writes, and copies up to a final cut.
+//!
+//! This broker is fenced and takes that cut itself. For Kafka, it is the state that has not changed for a while.
+
+use std::collections::BTreeMap;
+
+use coord::metadata::decide::mirrors::Progress;
+use coord::metadata::mirror::{Cut, CutEnd, Mirror, Problem, ProblemKind};
+use coord::mirror::PendingCut;
+use storage::{Offset, PartitionId, TopicIdPartition};
+
+use super::driver::{Check, Driver, source_problem};
+use super::follow::Passes;
+use crate::mirror::MirrorHost;
+use crate::mirror::source::SourceError;
+
+/// How long Kafka's logs and group offsets must stay unchanged.
+const QUIET_TICKS: u32 = 3;
+/// How often the mirror catches up before it fences a source that keeps ahead of it.
+const CATCH_UP_ROUNDS_MAX: usize = 3;
+
+/// Why an attempt has not completed the promotion.
+#[derive(Debug, thiserror::Error)]
+enum Delay {
+    #[error(transparent)]
+    Source(#[from] SourceError),
+    #[error("{0}")]
+    Waiting(String),
+}
+
+impl<H: MirrorHost> Driver<H> {
+    pub(super) async fn promote(&self, passes: &mut Passes) {
+        let (mut delay, mut is_caught_up) = (self.ticks(1) / 50, false);
+        loop {
+            let attempt = async {
+                if !is_caught_up {
+                    self.catch_up(passes).await?;
+                    is_caught_up = true;
+                }
+                self.copy_final_cut(passes).await
+            };
+            let problem = match attempt.await {
+                Ok(()) => None,
+                Err(Delay::Source(error)) => Some(source_problem(&error)),
+                Err(Delay::Waiting(cause)) => {
+                    Some(Problem::new(ProblemKind::Notice, "", format!("The promotion is waiting: {cause}.")))
+                }
+            };
+            self.report_lasting(Check::Switch, problem.into_iter().collect());
+            self.pass_if_due(passes).await;
+            self.host.sleep(delay).await;
+            delay = (delay * 3 / 2).min(self.ticks(1));
+        }
+    }
+
+    /// Copies the backlog while the source still accepts producers.
+    async fn catch_up(&self, passes: &mut Passes) -> Result<(), Delay> {
+        self.pass(passes).await?;
+        for _ in 0..CATCH_UP_ROUNDS_MAX {
+            let Some(mirror) = self.mirror() else { break };
+            let pending = PendingCut::new(self.observe(&mirror).await?, &mirror, &mirror);
+            let brief_ms = self.after(1);
+            self.await_copied(&pending, passes).await.map_err(waiting)?;
+            if self.host.now_ms() < brief_ms {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    async fn copy_final_cut(&self, passes: &mut Passes) -> Result<(), Delay> {
+        let Some(before) = self.mirror() else { return Ok(()) };
+        let cut = match self.fence(&before).await {
+            Ok(()) => self.take_cut(passes).await?,
+            Err(SourceError::Unsupported(_)) => self.await_quiet(&before).await?,
+            Err(error) => return Err(error.into()),
+        };
+        self.check_final(&cut, &before)?;
+        // The last records may need the latest schemas and ACLs.
+        self.pass(passes).await?;
+        let pending = PendingCut::new(cut, &before, &before);
+        let topics = self.await_copied(&pending, passes).await.map_err(waiting)?;
+        // A topic that has just been linked is not fenced.
+        if topics.keys().eq(before.topics.keys()) {
+            self.advance(Progress::Promoted(topics, pending.cut)).await;
+        }
+        Ok(())
+    }
+
+    /// Fails unless the cut has the final end of each topic that the source still has.
+    fn check_final(&self, cut: &Cut, mirror: &Mirror) -> Result<(), Delay> {
+        let image = self.host.image();
+        for (id, link) in &mirror.topics {
+            let name = image.topic_by_id(*id).map_or("", |topic| &topic.name);
+            let cause = match cut.ends.get(&link.source_topic_id) {
+                // Missing permissions look the same, and must not lose records.
+                None => {
+                    "is deleted in the source, or may not be read. Grant READ, or save and delete its copy"
+                }
+                Some(ends) if ends.contains(&CutEnd::UNKNOWN) => {
+                    "has a partition without a leader in the source"
+                }
+                Some(ends) if ends.iter().any(|end| !end.is_final) => "has an open transaction in the source",
+                Some(_) => continue,
+            };
+            return Err(Delay::Waiting(format!("topic {name} {cause}")));
+        }
+        Ok(())
+    }
+
+    /// The state of a source that cannot be fenced, if it has stayed the same.
+    async fn await_quiet(&self, mirror: &Mirror) -> Result<Cut, Delay> {
+        let observe = async || {
+            let groups = self.source.groups().await?;
+            let cut = Cut { groups, ..self.observe(mirror).await? };
+            Ok::<_, SourceError>(PendingCut::new(cut, mirror, mirror).cut)
+        };
+        let first = observe().await?;
+        self.host.sleep(self.ticks(QUIET_TICKS)).await;
+        let second = observe().await?;
+        let offsets = |cut: &Cut| Vec::from_iter(cut.ends.values().flatten().map(|end| end.offset));
+        if offsets(&first) != offsets(&second) {
+            return Err(waiting(
+                "the source cannot be made read-only, and still receives records. Stop its producers",
+            ));
+        }
+        let moved = second.groups.iter().find(|group| {
+            !first
+                .groups
+                .iter()
+                .any(|earlier| earlier.group == group.group && earlier.offsets == group.offsets)
+        });
+        match moved {
+            Some(group) => {
+                Err(waiting(format!("group {} still commits in the source. Stop it", group.group)))
+            }
+            None => Ok(second),
+        }
+    }
+
+    /// The source's current log ends. Those without an open transaction count as final.
+    pub(super) async fn observe(&self, mirror: &Mirror) -> Result<Cut, SourceError> {
+        let mut ends: BTreeMap<_, _> =
+            mirror.topics.values().map(|link| (link.source_topic_id, Vec::new())).collect();
+        let cluster = self.source.describe(Some(ends.keys().copied().collect())).await?;
+        let mut partitions = Vec::new();
+        for topic in cluster.topics.iter().filter(|topic| ends.contains_key(&topic.id)) {
+            let id = |index| TopicIdPartition::new(topic.id, PartitionId(index));
+            partitions.extend((0..).map(id).zip(topic.leaders.iter().map(|(_, epoch)| *epoch)));
+        }
+        let ranges = self.source.log_ranges(partitions.iter().map(|(id, _)| *id).collect()).await?;
+        for ((id, leader_epoch), range) in partitions.into_iter().zip(ranges) {
+            ends.entry(id.topic_id).or_default().push(range.map_or(CutEnd::UNKNOWN, |range| CutEnd {
+                offset: range.high_watermark,
+                leader_epoch,
+                is_final: range.last_stable_offset == range.high_watermark,
+                log_start: Offset::ZERO,
+            }));
+        }
+        ends.retain(|_, ends| !ends.is_empty());
+        Ok(Cut { time_ms: self.host.wall_clock_ms().0, ends, ..Cut::default() })
+    }
+}
+
+fn waiting(cause: impl ToString) -> Delay {
+    Delay::Waiting(cause.to_string())
+}

@@ -1,0 +1,189 @@
+//! A shard's connection to a mirror's source. It assigns the partitions to one fetcher per source leader, and
+//! follows the source's log start offsets.
+
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
+
+use coord::metadata::mirror::{Definition, LeaderEvent, MirrorStatus, Problem, ProblemKind};
+use coord::mirror::ProducerIdMap;
+use futures::FutureExt;
+use futures::future::{join, join_all};
+use storage::{Offset, TopicIdPartition, WakeSignal};
+
+use super::fetcher::{self, Inbox};
+use super::partition::Partition;
+use super::{Task, reports, ticks_ms};
+use crate::mirror::MirrorHost;
+use crate::mirror::source::{Source, SourceCluster};
+use crate::replication::{RateLimiter, log_start};
+
+/// The maximum age of the source's metadata. A deposed leader may respond without errors.
+const METADATA_TICKS_MAX: i64 = 30;
+/// After this long without a response, a fetcher's broker may have been replaced.
+const STALL_TICKS: i64 = 3;
+
+pub(super) struct Link {
+    definition: Definition,
+    source_cluster_id: String,
+    pub source: Rc<dyn Source>,
+    pub producer_ids: ProducerIdMap,
+    pub limiter: RateLimiter,
+    /// Asks for the source's metadata.
+    pub reroute: WakeSignal,
+    /// The partitions to copy, by local id.
+    partitions: RefCell<BTreeMap<TopicIdPartition, Rc<Partition>>>,
+}
+
+type Fetchers = BTreeMap<i32, (Rc<Inbox>, Task)>;
+
+impl Link {
+    pub(super) fn start<H: MirrorHost>(host: &Rc<H>, status: &MirrorStatus) -> (Rc<Link>, Task) {
+        let link = Rc::new(Link {
+            definition: status.definition.clone(),
+            source_cluster_id: status.source_cluster_id.clone(),
+            source: host.open_source(&status.definition, Some(&status.source_cluster_id)),
+            producer_ids: ProducerIdMap(status.producer_id_key),
+            limiter: RateLimiter::default(),
+            reroute: WakeSignal::default(),
+            partitions: RefCell::default(),
+        });
+        let work =
+            join(route(Rc::clone(host), Rc::clone(&link)), maintain(Rc::clone(host), Rc::clone(&link)));
+        (link, Task::spawn(&**host, work.map(drop).boxed_local()))
+    }
+
+    pub(super) fn is_for(&self, status: &MirrorStatus) -> bool {
+        (&self.definition, &self.source_cluster_id, self.producer_ids.0)
+            == (&status.definition, &status.source_cluster_id, status.producer_id_key)
+    }
+
+    /// Gives this shard its part of the mirror's rate, by the number of partitions.
+    pub(super) fn share_rate(&self, led: usize, total: usize) {
+        let share = |rate: u64| (u128::from(rate) * led as u128 / total.max(1) as u128).max(1) as u64;
+        self.limiter.set_rate(self.definition.max_bytes_per_second.map_or(0, share));
+    }
+
+    pub(super) fn add(&self, partition: Rc<Partition>) {
+        self.partitions.borrow_mut().insert(partition.id, partition);
+        self.reroute.wake();
+    }
+
+    pub(super) fn remove(&self, id: TopicIdPartition) {
+        self.partitions.borrow_mut().remove(&id);
+    }
+}
+
+/// Reads the source's metadata whenever it may be outdated.
+async fn route<H: MirrorHost>(host: Rc<H>, link: Rc<Link>) {
+    let (tick, mut fetchers) = (host.mirrors().tick, Fetchers::new());
+    loop {
+        link.reroute.wait().now_or_never();
+        let topics: BTreeSet<_> =
+            link.partitions.borrow().values().map(|each| each.source_id.topic_id).collect();
+        if topics.is_empty() {
+            fetchers.clear();
+            link.reroute.wait().await;
+            continue;
+        }
+        let valid_ticks = match link.source.describe(Some(topics.into_iter().collect())).await {
+            Ok(cluster) => assign(&host, &link, &cluster, &mut fetchers),
+            Err(error) => {
+                for partition in link.partitions.borrow().values().filter(|each| each.route.get().is_none()) {
+                    partition.problem.replace(Some(Problem::new(ProblemKind::Source, "", &error)));
+                }
+                1
+            }
+        };
+        host.sleep(tick / 10).await;
+        for _ in 0..valid_ticks {
+            let is_requested = host.timeout(tick, link.reroute.wait()).await.is_some();
+            let stalled_ms = host.now_ms() + -ticks_ms(&*host, STALL_TICKS);
+            if is_requested || fetchers.values().any(|(inbox, _)| inbox.is_fetching_since(stalled_ms)) {
+                break;
+            }
+        }
+    }
+}
+
+/// Moves each partition to the fetcher of its source leader. Returns the ticks until the next check.
+fn assign<H: MirrorHost>(
+    host: &Rc<H>,
+    link: &Rc<Link>,
+    cluster: &SourceCluster,
+    fetchers: &mut Fetchers,
+) -> i64 {
+    let topics: BTreeMap<_, _> = cluster.topics.iter().map(|topic| (topic.id, &topic.leaders)).collect();
+    let (mut leaders, mut valid_ticks) = (BTreeSet::new(), METADATA_TICKS_MAX);
+    for partition in link.partitions.borrow().values().filter(|each| each.divergence.borrow().is_none()) {
+        let id = partition.source_id;
+        match topics.get(&id.topic_id).and_then(|leaders| leaders.get(id.partition.0 as usize)) {
+            Some(&(Some(leader), epoch)) if partition.route.get() != Some((leader, epoch)) => {
+                partition.unassign();
+                partition.route.set(Some((leader, epoch)));
+                let start = || fetcher::start(host, link, leader);
+                fetchers.entry(leader).or_insert_with(start).0.add(partition, epoch);
+            }
+            Some((Some(_), _)) => {}
+            Some((None, _)) => {
+                partition.unassign();
+                let message = "a partition has no leader in the source";
+                partition.problem.replace(Some(partition.problem(ProblemKind::Source, message)));
+                valid_ticks = 1;
+            }
+            // The source's metadata lags, or the topic is gone, which the controller reports.
+            None => {
+                partition.unassign();
+                partition.problem.take();
+                valid_ticks = valid_ticks.min(2);
+            }
+        }
+        leaders.extend(partition.route.get().map(|(leader, _)| leader));
+    }
+    fetchers.retain(|leader, _| leaders.contains(leader));
+    valid_ticks
+}
+
+/// Every tick, repeats the reports of divergence and advances the log start offsets.
+async fn maintain<H: MirrorHost>(host: Rc<H>, link: Rc<Link>) {
+    let tick = host.mirrors().tick;
+    loop {
+        host.sleep(tick).await;
+        let mut deletions = Vec::new();
+        for partition in link.partitions.borrow().values() {
+            if let Some(reason) = partition.divergence.borrow().clone() {
+                reports::send(&*host, partition, LeaderEvent::Diverged(reason));
+            } else if due_log_start(&*host, partition).is_some() {
+                deletions.push(advance_log_start(&host, Rc::clone(partition)));
+            }
+        }
+        join_all(deletions).await;
+    }
+}
+
+/// The offset to which the log start should advance. A consistent failover needs the records of the cut.
+fn due_log_start(host: &impl MirrorHost, partition: &Partition) -> Option<Offset> {
+    let source_start =
+        Some(partition.source_start.get()).filter(|start| start.0 > 0 && partition.is_verified.get())?;
+    let offsets = host.store().partition(&partition.id)?.offsets();
+    let start =
+        Some(source_start.min(offsets.high_watermark)).filter(|start| *start > offsets.log_start_offset)?;
+    let image = host.image();
+    let (mirror, _) = partition.state(&image).filter(|_| partition.is_copying(&image))?;
+    let limit = match &mirror.cut {
+        Some(cut) if !cut.absent_topics.contains(&partition.source_id.topic_id) => {
+            cut.end(partition.source_id)?.log_start
+        }
+        _ => start,
+    };
+    Some(start.min(limit)).filter(|start| *start > offsets.log_start_offset)
+}
+
+/// A failure is retried on the next tick.
+async fn advance_log_start<H: MirrorHost>(host: &Rc<H>, partition: Rc<Partition>) {
+    let (Some(start), Ok(log)) = (due_log_start(&**host, &partition), partition.log(&**host)) else { return };
+    if let Ok(start) = crate::remote::delete_records(host, log.log(), start).await {
+        // The call informs the followers. Nothing depends on their confirmation.
+        drop(log_start::on_records_deleted(host, &partition.id, start));
+    }
+}

@@ -1,0 +1,152 @@
+//! The progress of a mirrored partition during one local leader epoch.
+
+use std::cell::{Cell, RefCell};
+use std::rc::Rc;
+
+use coord::metadata::MetadataImage;
+use coord::metadata::mirror::{Mirror, MirrorPartition, PartitionState, Problem, ProblemKind};
+use coord::mirror::PartitionStatus;
+use protocol::ErrorCode;
+use storage::config::WriteAccess;
+use storage::{LeaderEpoch, MonotonicMs, Offset, TopicIdPartition};
+
+use super::ticks_ms;
+use crate::data::leader_log::LeaderLog;
+use crate::mirror::MirrorHost;
+
+/// How long records that were missed stay in the status.
+const MISSED_NOTICE_TICKS: i64 = 3600;
+
+/// What the partitions of a topic share.
+#[derive(Default)]
+pub(super) struct Topic {
+    pub name: String,
+    pub mirror: String,
+    pub copied_bytes: Cell<u64>,
+    pub copied_records: Cell<u64>,
+}
+
+pub(super) struct Partition {
+    pub id: TopicIdPartition,
+    pub source_id: TopicIdPartition,
+    pub leader_epoch: LeaderEpoch,
+    pub topic: Rc<Topic>,
+    /// The source's leader and leader epoch, while a fetcher has the partition.
+    pub route: Cell<Option<(i32, LeaderEpoch)>>,
+    /// Only the fetcher that was given this number may append.
+    pub assignment: Cell<u64>,
+    pub is_verified: Cell<bool>,
+    /// The source's offsets, as of the last verified response.
+    pub source_start: Cell<Offset>,
+    pub source_end: Cell<Option<Offset>>,
+    /// See [`PartitionStatus::gap_end`]. `None` until the first append.
+    pub gap_end: Cell<Option<Offset>>,
+    /// `None` unless the partition should be copied.
+    pub contact_ms: Cell<Option<MonotonicMs>>,
+    /// The wall-clock time up to which the source's records are known to be copied.
+    pub caught_up_ms: Cell<Option<i64>>,
+    /// When the source was last found to have deleted records that were not copied.
+    pub missed_ms: Cell<Option<MonotonicMs>>,
+    /// The reason for a divergence that the metadata does not have yet.
+    pub divergence: RefCell<Option<String>>,
+    pub problem: RefCell<Option<Problem>>,
+}
+
+impl Partition {
+    pub(super) fn new(
+        id: TopicIdPartition,
+        source_id: TopicIdPartition,
+        leader_epoch: LeaderEpoch,
+        topic: Rc<Topic>,
+    ) -> Partition {
+        Partition {
+            id,
+            source_id,
+            leader_epoch,
+            topic,
+            route: Cell::default(),
+            assignment: Cell::default(),
+            is_verified: Cell::default(),
+            source_start: Cell::default(),
+            source_end: Cell::default(),
+            gap_end: Cell::default(),
+            contact_ms: Cell::default(),
+            caught_up_ms: Cell::default(),
+            missed_ms: Cell::default(),
+            divergence: RefCell::default(),
+            problem: RefCell::default(),
+        }
+    }
+
+    /// Takes the partition from its fetcher, so that a delayed response has no effect.
+    pub(super) fn unassign(&self) {
+        self.route.set(None);
+        self.is_verified.set(false);
+        self.assignment.set(self.assignment.get() + 1);
+    }
+
+    /// A problem of this partition's topic. It omits the partition, so that equal problems are reported once.
+    pub(super) fn problem(&self, kind: ProblemKind, message: impl ToString) -> Problem {
+        Problem::new(kind, &self.topic.name, message)
+    }
+
+    pub(super) fn append_problem(&self, cause: impl std::fmt::Display) -> Problem {
+        self.problem(ProblemKind::Append, format!("cannot append to the local log: {cause}"))
+    }
+
+    /// The partition's mirror and state, if this broker still leads it in the same epoch.
+    pub(super) fn state<'a>(&self, image: &'a MetadataImage) -> Option<(&'a Mirror, &'a MirrorPartition)> {
+        image.partition(self.id).filter(|state| state.leader_epoch == self.leader_epoch)?;
+        let mirror = image.mirrors().get(&self.topic.mirror)?;
+        Some((mirror, mirror.partition(self.id)?))
+    }
+
+    /// Whether the metadata allows copying.
+    pub(super) fn is_copying(&self, image: &MetadataImage) -> bool {
+        self.state(image).is_some_and(|(mirror, partition)| {
+            mirror.status.phase.is_copying() && partition.state == PartitionState::Copying
+        })
+    }
+
+    /// The log, if it is a copy whose leader is ready. It must not be kept across an `await`.
+    pub(super) fn log<H: MirrorHost>(&self, host: &H) -> Result<LeaderLog<H::Disk>, Problem> {
+        let not_ready = || self.append_problem("its leader is not ready");
+        let log = host.store().partition(&self.id).ok_or_else(not_ready)?;
+        log.check_readable().map_err(|error| self.append_problem(error))?;
+        let is_leader = |replica: Rc<crate::replication::HostedReplica<H::Disk>>| {
+            replica.leader_epoch() == self.leader_epoch && replica.check_append(false).is_ok()
+        };
+        let is_ready = log.config().access == WriteAccess::Copy
+            && (!log.is_replicated() || host.replicas().get(&self.id).is_some_and(is_leader));
+        LeaderLog::new(host, log).ok().filter(|_| is_ready).ok_or_else(not_ready)
+    }
+
+    /// Fails if the log cannot commit new records.
+    pub(super) fn check_replicas(&self, host: &impl MirrorHost) -> Result<(), Problem> {
+        match host.replicas().get(&self.id).is_none_or(|replica| replica.has_min_isr()) {
+            true => Ok(()),
+            false => Err(self.append_problem(ErrorCode::NOT_ENOUGH_REPLICAS)),
+        }
+    }
+
+    pub(super) fn status(&self, host: &impl MirrorHost) -> Option<PartitionStatus> {
+        self.state(&host.image())?;
+        let offsets = host.store().partition(&self.id)?.offsets();
+        let is_recent =
+            |time_ms: &MonotonicMs| host.now_ms() - *time_ms < ticks_ms(host, MISSED_NOTICE_TICKS);
+        let missed = self.missed_ms.get().filter(is_recent).map(|_| {
+            let message =
+                "the source deleted records before they were copied; raise its retention, or reduce the lag";
+            self.problem(ProblemKind::RecordsMissed, message)
+        });
+        Some(PartitionStatus {
+            id: self.id,
+            log_start_offset: offsets.log_start_offset,
+            high_watermark: offsets.high_watermark,
+            source_end: self.source_end.get(),
+            verified_epoch: self.route.get().filter(|_| self.is_verified.get()).map(|(_, epoch)| epoch),
+            gap_end: self.gap_end.get().unwrap_or(offsets.log_end_offset),
+            problem: self.problem.borrow().clone().or(missed),
+        })
+    }
+}

@@ -1,0 +1,88 @@
+//! Ends the copied transactions of a partition whose mirror is stopping, and reports its fork offset.
+
+use std::rc::Rc;
+
+use coord::metadata::mirror::{Fork, LeaderEvent, PartitionState, Phase, Problem, Switch};
+use coord::mirror::ProducerIdMap;
+use coord::planted::PlantedBug;
+
+use super::append::{append_marker, open_transactions};
+use super::partition::Partition;
+use super::reports;
+use crate::mirror::MirrorHost;
+
+/// Runs until the metadata shows that the partition has stopped.
+pub(super) async fn run<H: MirrorHost>(host: Rc<H>, partition: Rc<Partition>) {
+    let tick = host.mirrors().tick;
+    let (mut fork, mut backoff) = (None, tick / 32);
+    loop {
+        let outcome = attempt(&host, &partition, &mut fork).await;
+        if outcome.is_ok() {
+            backoff = backoff.max(tick / 2);
+        }
+        partition.problem.replace(outcome.err());
+        host.sleep(backoff).await;
+        backoff = (backoff * 2).min(tick);
+    }
+}
+
+async fn attempt<H: MirrorHost>(
+    host: &Rc<H>,
+    partition: &Partition,
+    fork: &mut Option<Fork>,
+) -> Result<(), Problem> {
+    if !host.store().has_capacity() && !open_transactions(&partition.log(&**host)?).is_empty() {
+        host.store().wait_for_capacity().await;
+    }
+    let Some(fork) = end_transactions(host, partition, fork)? else { return Ok(()) };
+    // This includes the records of earlier leaders: the fork offset must not exceed what every later one has.
+    let log = partition.log(&**host)?;
+    let offsets = log.log().offsets();
+    if let Some(tail) = log.uncommitted_tail() {
+        tail.acknowledged(host, host.mirrors().tick * 2)
+            .await
+            .map_err(|error| partition.append_problem(error))?;
+    } else if offsets.high_watermark < offsets.log_end_offset {
+        host.store().all_durable().await.map_err(|error| partition.append_problem(error))?;
+    }
+    reports::send(&**host, partition, LeaderEvent::Stopped(fork));
+    Ok(())
+}
+
+/// Appends the missing markers. `fork` keeps the progress of earlier attempts. Returns `None` if the partition
+/// is no longer stopping.
+fn end_transactions<H: MirrorHost>(
+    host: &Rc<H>,
+    partition: &Partition,
+    fork: &mut Option<Fork>,
+) -> Result<Option<Fork>, Problem> {
+    let image = host.image();
+    let Some((mirror, state)) = partition.state(&image) else { return Ok(None) };
+    let (Phase::Stopping(switch), PartitionState::Copying | PartitionState::Diverged(_)) =
+        (mirror.status.phase, &state.state)
+    else {
+        return Ok(None);
+    };
+    let log = partition.log(&**host)?;
+    let fork = fork.get_or_insert(Fork {
+        offset: log.log().offsets().log_end_offset,
+        source_end: partition.source_end.get(),
+        aborted_transactions: 0,
+    });
+    let cut = mirror.cut.as_ref().filter(|_| switch == Switch::ConsistentFailover);
+    let committing =
+        cut.filter(|cut| cut.end(partition.source_id).is_some()).map_or(&[][..], |cut| &cut.committing);
+    let ids = ProducerIdMap(mirror.status.producer_id_key);
+    let planted = log.log().config().planted;
+    if planted.has(PlantedBug::CopiedTransactionsLeftOpen) {
+        return Ok(Some(*fork));
+    }
+    for producer in open_transactions(&log) {
+        let is_committed = committing.contains(&ids.translate(producer.producer_id))
+            && !planted.has(PlantedBug::CommittingTransactionsAborted);
+        append_marker(host, partition, &log, &producer, is_committed)
+            .map_err(|error| partition.append_problem(error))?;
+        fork.aborted_transactions += u32::from(!is_committed);
+    }
+    Ok(Some(*fork))
+}

@@ -1,0 +1,219 @@
+//! Checks that a log is a prefix of the source's, before a partition is fetched again.
+//!
+//! The source must have the last record's epoch up to the log end, and the first fetch must return the last
+//! batch again. The epoch check finds an unclean election even where compaction has removed that batch. The
+//! comparison finds records that were replaced within an epoch, as after a power failure or a restore.
+
+use std::cmp::Ordering;
+
+use bytes::Bytes;
+use coord::metadata::mirror::{Problem, ProblemKind};
+use coord::mirror::batches::ConvertError;
+use coord::mirror::compare::{Verdict, compare};
+use coord::planted::PlantedBug;
+use protocol::ErrorCode;
+use protocol::records::{BatchView, iter_batches};
+use storage::{LeaderEpoch, Offset, TopicIdPartition};
+
+use super::fetcher::{Entry, Failure, Fetcher};
+use super::partition::Partition;
+use crate::mirror::MirrorHost;
+use crate::mirror::source::FetchedPartition;
+
+impl<H: MirrorHost> Fetcher<H> {
+    /// Checks the epochs of the partitions whose backoff has passed, and adds them to the session.
+    pub(super) async fn admit(&mut self) {
+        let now_ms = self.host.now_ms();
+        let waiting = || self.entries.iter().filter(|(_, entry)| entry.position.is_none());
+        let due: Vec<_> =
+            waiting().filter(|(_, entry)| entry.retry_ms <= now_ms).map(|(id, _)| *id).collect();
+        self.next_retry_ms = waiting().map(|(_, entry)| entry.retry_ms).filter(|time| *time > now_ms).min();
+        let (mut checks, mut queries) = (Vec::new(), Vec::new());
+        for id in due {
+            let Some(entry) = self.entries.get_mut(&id) else { continue };
+            match prepare(&*self.host, entry) {
+                Err(failure) => self.fail(id, failure),
+                Ok(_) if entry.end == Offset::ZERO => {
+                    // A session may return nothing for an empty partition that it already knows.
+                    entry.partition.is_verified.set(true);
+                    self.seek(id, Some(Offset::ZERO));
+                }
+                Ok(_) if self.host.replicas().planted().has(PlantedBug::SourceLogNotVerified) => {
+                    entry.partition.is_verified.set(true);
+                    let end = entry.end;
+                    self.seek(id, Some(end));
+                }
+                Ok(last_epoch) => {
+                    // The end of the current epoch is the source's log end.
+                    queries.push((id, last_epoch.unwrap_or(entry.source_epoch)));
+                    checks.push((id, last_epoch));
+                }
+            }
+        }
+        if checks.is_empty() {
+            return;
+        }
+        let mut ends = match self.link.source.epoch_ends(self.leader, queries).await {
+            Ok(ends) => ends.into_iter(),
+            Err(error) => {
+                return self.fail_all(&checks.iter().map(|(id, _)| *id).collect::<Vec<_>>(), &error);
+            }
+        };
+        for (id, last_epoch) in checks {
+            let Some(entry) = self.entries.get_mut(&id) else { continue };
+            match ends.next().unwrap_or(Err(ErrorCode::UNKNOWN_SERVER_ERROR)) {
+                Err(code) => self.reject(id, code),
+                Ok(epoch_end) => match check_epoch(entry.end, last_epoch, epoch_end) {
+                    Err(reason) => self.fail(id, Failure::Diverged(reason)),
+                    Ok(()) => {
+                        entry.is_epoch_confirmed = last_epoch.is_some() && epoch_end.is_some();
+                        let last_offset = Offset(entry.end.0 - 1);
+                        self.seek(id, Some(last_offset));
+                    }
+                },
+            }
+        }
+    }
+
+    /// Handles OFFSET_OUT_OF_RANGE: the source has deleted the position, or has lost it. For a log that the
+    /// source has emptied, adds a response without records to `fetched`.
+    pub(super) async fn relocate(&mut self, ids: Vec<TopicIdPartition>, fetched: &mut Vec<FetchedPartition>) {
+        if ids.is_empty() {
+            return;
+        }
+        let mut ranges = match self.link.source.log_ranges(ids.clone()).await {
+            Ok(ranges) => ranges.into_iter(),
+            Err(error) => return self.fail_all(&ids, &error),
+        };
+        for id in ids {
+            let range = ranges.next().unwrap_or(Err(ErrorCode::UNKNOWN_SERVER_ERROR));
+            let Some((end, Some(position))) = self.entries.get(&id).map(|entry| (entry.end, entry.position))
+            else {
+                continue;
+            };
+            match range {
+                Err(code) => self.reject(id, code),
+                Ok(range) if range.log_start_offset > position => {
+                    let (log_start_offset, high_watermark) = (range.log_start_offset, range.high_watermark);
+                    self.seek(id, Some(log_start_offset));
+                    let (error, records) = (ErrorCode::NONE, Bytes::new());
+                    fetched.push(FetchedPartition { id, error, log_start_offset, high_watermark, records });
+                }
+                Ok(range) if range.high_watermark < end => {
+                    self.fail(id, Failure::Diverged(shorter_source(range.high_watermark, end)))
+                }
+                Ok(_) => self.reject(id, ErrorCode::OFFSET_OUT_OF_RANGE),
+            }
+        }
+    }
+}
+
+/// Checks that the log can take copies, and returns the source epoch of its last record, if that is known.
+fn prepare(host: &impl MirrorHost, entry: &mut Entry) -> Result<Option<LeaderEpoch>, Failure> {
+    let (partition, image) = (&entry.partition, host.image());
+    let is_wanted = entry.is_assigned() && partition.is_copying(&image);
+    let (_, state) = partition.state(&image).filter(|_| is_wanted).ok_or(Failure::Retry(None))?;
+    let log = partition.log(host)?;
+    partition.check_replicas(host)?;
+    host.store().writable().map_err(|error| partition.append_problem(error))?;
+    let offsets = log.log().offsets();
+    if offsets.high_watermark < offsets.log_end_offset {
+        return Err(partition.append_problem("it is waiting for its in-sync replicas").into());
+    }
+    (entry.end, entry.is_epoch_confirmed) = (offsets.log_end_offset, false);
+    if partition.gap_end.get().is_none() {
+        partition.gap_end.set(Some(entry.end));
+    }
+    if partition.caught_up_ms.get().is_none() {
+        partition.caught_up_ms.set(log.log().last_append_ms());
+    }
+    Ok(state.source_epoch_at(Offset(entry.end.0 - 1)).filter(|epoch| epoch.0 >= 0))
+}
+
+/// Compares the end of a log with the source's response to OffsetForLeaderEpoch.
+fn check_epoch(
+    end: Offset,
+    last_epoch: Option<LeaderEpoch>,
+    epoch_end: Option<(LeaderEpoch, Offset)>,
+) -> Result<(), String> {
+    let Some((found, found_end)) = epoch_end else { return Ok(()) };
+    match (last_epoch, found_end.cmp(&end)) {
+        (Some(epoch), _) if found < epoch => Err(format!(
+            "the source has no records of leader epoch {epoch}, which were copied up to offset {end}"
+        )),
+        (Some(epoch), Ordering::Less) => Err(format!(
+            "leader epoch {epoch} ends at offset {found_end} in the source, but was copied up to offset {end}"
+        )),
+        (None, Ordering::Less) => Err(shorter_source(found_end, end)),
+        _ => Ok(()),
+    }
+}
+
+fn shorter_source(source_end: Offset, end: Offset) -> String {
+    format!("the source's log ends at offset {source_end}, but was copied up to offset {end}")
+}
+
+/// Compares the log's last batch with the first response. Returns `false` if the source has not returned that
+/// batch yet, as while the high watermark of its new leader lags.
+pub(super) async fn confirm<H: MirrorHost>(
+    host: &H,
+    entry: &Entry,
+    data: &FetchedPartition,
+) -> Result<bool, Failure> {
+    let (partition, end, last_offset) = (&entry.partition, entry.end, Offset(entry.end.0 - 1));
+    if data.log_start_offset >= end {
+        return Ok(true);
+    }
+    let unreadable = |error| unreadable(partition, ConvertError::Unreadable { offset: last_offset.0, error });
+    let mut batches = iter_batches(&data.records).allow_truncated_tail();
+    let found = batches.find(|batch| batch.as_ref().map_or(true, |batch| batch.next_offset() >= end.0));
+    let Some(source) = found.transpose().map_err(unreadable)? else { return Ok(false) };
+    source.check_crc().map_err(unreadable)?;
+    let log = partition.log(host)?.log().clone();
+    // After a reconnect, idle partitions must not all download their last chunks.
+    if log.offsets().log_start_offset >= end || log.is_remote(last_offset) && entry.is_epoch_confirmed {
+        return Ok(true);
+    }
+    host.timeout(host.mirrors().tick, log.wait_for_download(last_offset)).await;
+    let unavailable = |cause: &dyn std::fmt::Display| {
+        partition
+            .problem(ProblemKind::Append, format!("cannot compare the local log with the source's: {cause}"))
+    };
+    let read = log.read(last_offset, end, 1, true).await.map_err(|error| unavailable(&error))?;
+    let local = read.slices.first().and_then(|bytes| BatchView::parse(bytes).ok());
+    let local = local.ok_or_else(|| unavailable(&"its last batch is not readable yet"))?;
+    let is_compacted = log.config().cleanup_compact;
+    let is_different = match source.base_offset() < end.0 {
+        true => compare(&local, &source, is_compacted).map_err(unreadable)? == Verdict::Different,
+        false => !is_compacted && local.record_count() > 0,
+    };
+    match is_different {
+        true => Err(Failure::Diverged(format!(
+            "the source has lost or replaced the record at offset {last_offset}"
+        ))),
+        false => Ok(true),
+    }
+}
+
+pub(super) fn unreadable(partition: &Partition, cause: impl std::fmt::Display) -> Problem {
+    partition
+        .problem(ProblemKind::Source, format!("partition {} of the source: {cause}", partition.id.partition))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_source_must_have_the_last_epoch_up_to_the_log_end() {
+        let matches = |last_epoch: Option<i32>, found: Option<(i32, i64)>| {
+            let found = found.map(|(epoch, end)| (LeaderEpoch(epoch), Offset(end)));
+            check_epoch(Offset(10), last_epoch.map(LeaderEpoch), found).is_ok()
+        };
+        assert!(matches(Some(3), Some((3, 10))) && matches(Some(3), Some((3, 99))));
+        assert!(!matches(Some(3), Some((3, 9))), "the tail is lost");
+        assert!(!matches(Some(3), Some((2, 99))), "a replica with an older tail was elected");
+        assert!(matches(Some(3), None), "the last batch decides");
+        assert!(matches(None, Some((5, 10))) && !matches(None, Some((5, 9))));
+    }
+}

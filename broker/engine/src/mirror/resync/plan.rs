@@ -1,0 +1,233 @@
+//! Decides where a log is truncated, and which transactions that affects.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+
+use bytes::Bytes;
+use coord::metadata::mirror::{Resync, Truncation};
+use coord::mirror::compare::Scan;
+use protocol::ErrorCode;
+use protocol::records::iter_batches;
+use storage::{Offset, TopicIdPartition};
+
+use super::reader::READ_BYTES;
+use super::{Attempt, MirrorHost, ResyncError};
+use crate::mirror::source::{FetchPosition, FetchSession, Source, SourceError, SourceFetch};
+
+/// The offsets in the first step of a backward search. Each further step is larger.
+const FIRST_STEP: i64 = 256;
+/// How often the source may return nothing below its high watermark, as it does while it downloads.
+const EMPTY_FETCHES_MAX: usize = 30;
+
+pub(super) struct Plan {
+    pub truncation: Truncation,
+    /// The first offset of each producer's transaction that is open at the new end.
+    pub open: BTreeMap<i64, Offset>,
+}
+
+fn rejected(code: ErrorCode) -> SourceError {
+    SourceError::Rejected(code, format!("the source responds with {}", code.name()))
+}
+
+impl<H: MirrorHost> Attempt<H> {
+    /// The offset from which records must be removed; `None` if the log stays whole.
+    pub(super) async fn find_end(
+        &self,
+        resync: Resync,
+        source: &dyn Source,
+    ) -> Result<Option<Offset>, ResyncError> {
+        let log_end = self.log.offsets().log_end_offset;
+        let end = match resync {
+            Resync::ToCut(offset) => offset,
+            Resync::ToSource(limit) => {
+                self.find_common_end(limit.unwrap_or(log_end).min(log_end), source).await?
+            }
+        };
+        Ok((end < log_end).then_some(end))
+    }
+
+    /// The end of the last batch below `limit` up to which the source confirms the log, or 0.
+    async fn find_common_end(&self, limit: Offset, source: &dyn Source) -> Result<Offset, ResyncError> {
+        if limit == Offset::ZERO {
+            return Ok(limit);
+        }
+        let _permit = self.host.mirrors().resync.comparing.acquire().await;
+        let id =
+            self.host.image().mirrors().get(&self.mirror).and_then(|mirror| mirror.source_id(self.log.id()));
+        let id = id.ok_or(ResyncError::Outdated)?;
+        let (leader, current_leader_epoch) = source_leader(source, id).await?;
+        let range = source.log_ranges(vec![id]).await?.pop().unwrap_or(Err(ErrorCode::UNKNOWN_SERVER_ERROR));
+        let (range, log_start) = (range.map_err(rejected)?, self.log.exact_log_start_offset()?);
+        let (floor, mut limit) = (log_start.max(range.log_start_offset), limit.min(range.high_watermark));
+        if log_start == self.log.offsets().log_end_offset && log_start == limit {
+            // An empty log has nothing to confirm.
+            return Ok(limit);
+        }
+        let (mut session, mut step) = (source.fetch_session(leader), FIRST_STEP);
+        let mut charge = self.host.fetch_budget().charge();
+        charge.set(3 * READ_BYTES);
+        while floor < limit {
+            let offset = Offset(limit.0.saturating_sub(step)).max(floor);
+            let scan =
+                self.scan(&mut *session, FetchPosition { id, offset, current_leader_epoch }, limit).await?;
+            match scan.common_end {
+                Some(end) => return Ok(end),
+                None if offset == floor => break,
+                None if scan.has_difference => limit = scan.position,
+                None => {}
+            }
+            step = step.saturating_mul(2);
+        }
+        Ok(Offset::ZERO)
+    }
+
+    /// Compares the logs from `start` to their first difference, or to `limit`.
+    async fn scan(
+        &self,
+        session: &mut dyn FetchSession,
+        start: FetchPosition,
+        limit: Offset,
+    ) -> Result<Scan, ResyncError> {
+        let mut scan = Scan { position: start.offset, ..Scan::default() };
+        while !scan.has_difference
+            && let Some((local, next)) = self.read(scan.position..limit).await?
+        {
+            if local.is_empty() {
+                scan.position = next;
+                continue;
+            }
+            let source = self.fetch(session, FetchPosition { offset: scan.position, ..start }).await?;
+            let (before, partition, is_compacted) =
+                (scan, self.partition.clone(), self.log.config().cleanup_compact);
+            scan =
+                self.host.offload(move || before.advance(&local, &source, &partition, is_compacted)).await?;
+            if scan == before {
+                return Err(rejected(ErrorCode::CORRUPT_MESSAGE).into());
+            }
+        }
+        Ok(scan)
+    }
+
+    async fn fetch(
+        &self,
+        session: &mut dyn FetchSession,
+        position: FetchPosition,
+    ) -> Result<Bytes, SourceError> {
+        for _ in 0..EMPTY_FETCHES_MAX {
+            let max_wait = self.host.mirrors().tick;
+            let request =
+                SourceFetch { changed: vec![position], removed: Vec::new(), max_bytes: READ_BYTES, max_wait };
+            match session.fetch(request).await?.into_iter().find(|fetched| fetched.id == position.id) {
+                Some(fetched) if fetched.error != ErrorCode::NONE => return Err(rejected(fetched.error)),
+                Some(fetched) if !fetched.records.is_empty() => return Ok(fetched.records),
+                _ => {}
+            }
+        }
+        Err(SourceError::Unreachable(format!("the source returns no records at offset {}", position.offset)))
+    }
+
+    /// Plans the removal of the records from `end` on.
+    pub(super) async fn plan(&self, resync: Resync, end: Offset) -> Result<Plan, ResyncError> {
+        let (log, leader_epoch) = (&self.log, self.leader_epoch);
+        let restart = |end| {
+            let truncation = Truncation { end, restarts: true, stable_end: end, leader_epoch };
+            Ok(Plan { truncation, open: BTreeMap::new() })
+        };
+        let (log_start, has_source) = (log.exact_log_start_offset()?, matches!(resync, Resync::ToSource(_)));
+        if has_source && (end <= log_start || log.may_be_compacted_beyond(end)) {
+            return restart(Offset::ZERO);
+        } else if end <= log_start {
+            return restart(end);
+        }
+        let open = self.open_transactions(log_start..end).await?;
+        let stable_end = open.values().copied().fold(end, Offset::min);
+        // A chunk stores the outcomes of its transactions, so open ones must continue in the local log.
+        let is_evicted =
+            stable_end < end && stable_end < log.local_start_offset() && log.is_remote(stable_end);
+        let is_compacted = log.clean_end() > stable_end;
+        if (is_evicted || is_compacted) && !has_source {
+            return Err(ResyncError::Blocked(format!(
+                "records after the cut have already affected compaction or tiering, so the log cannot return to offset {end}. To fail over with all copied records, run 'brokerctl mirror failover {}' without --consistent.",
+                self.mirror
+            )));
+        } else if has_source && log.may_be_compacted_beyond(stable_end) {
+            return restart(Offset::ZERO);
+        }
+        let (end, open) = match is_evicted {
+            true => (stable_end, self.open_transactions(log_start..stable_end).await?),
+            false => (end, open),
+        };
+        Ok(Plan { truncation: Truncation { end, restarts: false, stable_end, leader_epoch }, open })
+    }
+
+    /// The transactions that are open at the end of `kept`. Each is still open or continues in the suffix.
+    async fn open_transactions(&self, kept: Range<Offset>) -> Result<BTreeMap<i64, Offset>, ResyncError> {
+        let still_open =
+            self.log.producers().into_iter().filter(|producer| producer.transaction_start.is_some());
+        let mut suffix = Transactions::default();
+        self.observe(kept.end..self.log.offsets().log_end_offset, &mut suffix).await?;
+        let mut unresolved: BTreeSet<_> = still_open.map(|producer| producer.producer_id.0).collect();
+        unresolved.extend(suffix.0.keys());
+        unresolved.retain(|producer| suffix.0.get(producer).is_none_or(|seen| seen.may_continue));
+        let (mut open, mut end, mut step) = (BTreeMap::new(), kept.end, FIRST_STEP);
+        while !unresolved.is_empty() && kept.start < end {
+            let (start, mut window) =
+                (Offset(end.0.saturating_sub(step)).max(kept.start), Transactions::default());
+            self.observe(start..end, &mut window).await?;
+            unresolved.retain(|producer| {
+                let Some(seen) = window.0.get(producer) else { return true };
+                open.extend(seen.open_since.map(|first| (*producer, first.max(kept.start))));
+                seen.may_continue && !seen.has_marker
+            });
+            (end, step) = (start, step.saturating_mul(2));
+        }
+        Ok(open)
+    }
+
+    async fn observe(
+        &self,
+        mut offsets: Range<Offset>,
+        transactions: &mut Transactions,
+    ) -> Result<(), ResyncError> {
+        while let Some((batches, next)) = self.read(offsets.clone()).await? {
+            for batch in iter_batches(&batches) {
+                let batch = batch?;
+                if batch.is_transactional() {
+                    let may_continue = batch.is_control() || batch.base_sequence() != 0;
+                    let seen = transactions.0.entry(batch.producer_id());
+                    let seen = seen.or_insert(Seen { may_continue, has_marker: false, open_since: None });
+                    seen.has_marker |= batch.is_control();
+                    let first = seen.open_since.unwrap_or(Offset(batch.base_offset()));
+                    seen.open_since = (!batch.is_control()).then_some(first);
+                }
+            }
+            offsets.start = next;
+        }
+        Ok(())
+    }
+}
+
+/// The transactional producers of a range of the log.
+#[derive(Default)]
+struct Transactions(BTreeMap<i64, Seen>);
+
+struct Seen {
+    /// Whether the producer's first batch in the range may belong to a transaction that began earlier.
+    may_continue: bool,
+    has_marker: bool,
+    /// The producer's first offset after its last marker.
+    open_since: Option<Offset>,
+}
+
+async fn source_leader(
+    source: &dyn Source,
+    id: TopicIdPartition,
+) -> Result<(i32, storage::LeaderEpoch), SourceError> {
+    let cluster = source.describe(Some(vec![id.topic_id])).await?;
+    let topic = cluster.topics.iter().find(|topic| topic.id == id.topic_id);
+    match topic.and_then(|topic| topic.leaders.get(id.partition.0 as usize)) {
+        Some((Some(leader), epoch)) => Ok((*leader, *epoch)),
+        Some(_) => Err(rejected(ErrorCode::LEADER_NOT_AVAILABLE)),
+        None => Err(rejected(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)),
+    }
+}

@@ -1,0 +1,50 @@
+//! Reads the leader's log from either tier.
+
+use std::ops::Range;
+
+use bytes::Bytes;
+use storage::{Offset, ReadError};
+
+use super::{Attempt, MirrorHost, ResyncError, TRIES};
+
+/// The size of one read from the log or the source.
+pub(super) const READ_BYTES: usize = 256 << 10;
+
+impl<H: MirrorHost> Attempt<H> {
+    /// Waits until a new leader has its manifest.
+    pub(super) async fn wait_until_readable(&self) -> Result<(), ResyncError> {
+        for _ in 0..TRIES {
+            let lacks_manifest = self.log.config().tiering.is_some() && self.log.manifest().is_none();
+            match self.log.check_readable() {
+                Ok(()) if !lacks_manifest => return Ok(()),
+                Ok(()) | Err(ReadError::Loading) => self.backoff().await?,
+                Err(error) => return Err(error.into()),
+            }
+        }
+        Err(ResyncError::Blocked("tiered storage is unavailable".to_owned()))
+    }
+
+    /// The next batches that end within `offsets`, and the offset after them. `None` if there are no more.
+    pub(super) async fn read(&self, offsets: Range<Offset>) -> Result<Option<(Bytes, Offset)>, ResyncError> {
+        let (from, log) = (offsets.start, &self.log);
+        if offsets.is_empty() {
+            return Ok(None);
+        }
+        for _ in 0..TRIES {
+            self.check_current()?;
+            if log.is_downloading(from) {
+                self.host.timeout(self.host.mirrors().tick, log.wait_for_download(from)).await;
+                continue;
+            }
+            let read = log.read(from, offsets.end, READ_BYTES, true).await?;
+            if read.next_offset > from {
+                // Other tasks must run between reads from memory.
+                storage::wake::yield_now().await;
+                return Ok(Some((read.slices.concat().into(), read.next_offset)));
+            } else if !log.is_downloading(from) {
+                return Ok(None);
+            }
+        }
+        Err(ResyncError::Blocked(format!("the download of offset {from} has timed out")))
+    }
+}

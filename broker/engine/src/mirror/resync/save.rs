@@ -1,0 +1,191 @@
+//! Copies the records that a truncation removes to `NAME.diverged`, with their keys, values, timestamps and
+//! headers. So it does with the earlier records of transactions that are committed in the suffix, because the
+//! new history may abort them.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use coord::config::{MIRROR_ROLE, ROLE_DIVERGED};
+use coord::metadata::decide::DecideContext;
+use coord::metadata::decide::mirrors::{create_diverged_topic, diverged_topic_name};
+use coord::metadata::mirror::LeaderEvent;
+use protocol::client::isolation::AbortedTransactions;
+use protocol::messages::fetch::AbortedTransaction;
+use protocol::records::{
+    BatchBuilder, BatchError, BatchOptions, BatchView, RecordHeader, RecordIter, decompress, iter_batches,
+};
+use storage::{Offset, PartitionId, TopicIdPartition};
+
+use super::plan::Plan;
+use super::reader::READ_BYTES;
+use super::{Attempt, LOGGER, MirrorHost, ResyncError, TRIES};
+use crate::share::peers;
+
+/// The headers that are added to each record.
+const HEADERS: [&str; 4] =
+    ["__mirror.partition", "__mirror.offset", "__mirror.leader.epoch", "__mirror.transaction"];
+/// A copied batch was validated by its source, whose limit is unknown.
+const DECOMPRESSED_BYTES_MAX: usize = 1 << 30;
+
+/// One read of the log, and what decides which of its records are saved.
+struct Piece {
+    batches: Bytes,
+    partition: PartitionId,
+    log_start: Offset,
+    /// The start of the suffix.
+    end: Offset,
+    /// See [`Plan::open`].
+    open_at_end: BTreeMap<i64, Offset>,
+    /// The first offsets of the transactions that have no marker at all.
+    open: BTreeMap<i64, Offset>,
+    aborted: AbortedTransactions,
+    /// The uncompressed size at which a batch is full.
+    max_bytes: usize,
+}
+
+impl<H: MirrorHost> Attempt<H> {
+    /// Returns once the records are committed.
+    pub(super) async fn save(&self, plan: &Plan) -> Result<(), ResyncError> {
+        let (log, log_start) = (&self.log, self.log.exact_log_start_offset()?);
+        let end = if plan.truncation.restarts { log_start } else { plan.truncation.end };
+        let (mut from, log_end) =
+            (plan.open.values().copied().fold(end, Offset::min), log.offsets().log_end_offset);
+        let producers = log.producers().into_iter();
+        let open: BTreeMap<_, _> = producers
+            .filter_map(|producer| Some((producer.producer_id.0, producer.transaction_start?)))
+            .collect();
+        let (mut target, mut charge) = (None, self.host.fetch_budget().charge());
+        charge.set(3 * READ_BYTES);
+        while from < log_end {
+            let unreadable = || ResyncError::Blocked(format!("the log returns no records at offset {from}"));
+            let (batches, next) = self.read(from..log_end).await?.ok_or_else(unreadable)?;
+            let aborted =
+                log.aborted_transactions(from, next).await?.into_iter().map(|aborted| AbortedTransaction {
+                    producer_id: aborted.producer_id.0,
+                    first_offset: aborted.first_offset.0,
+                    ..Default::default()
+                });
+            let piece = Piece {
+                batches,
+                partition: log.id().partition,
+                log_start,
+                end,
+                open_at_end: plan.open.clone(),
+                open: open.clone(),
+                aborted: AbortedTransactions::new(Some(&aborted.collect::<Vec<_>>())),
+                max_bytes: READ_BYTES.min(log.config().segment_bytes as usize / 4),
+            };
+            for batch in self.host.offload(move || piece.convert()).await? {
+                let id = match target {
+                    Some(id) => id,
+                    None => *target.insert(self.create_target().await?),
+                };
+                self.append(id, batch).await?;
+            }
+            from = next;
+        }
+        if let Some(id) = target {
+            self.host.image().topic_by_id(id.topic_id).ok_or(ResyncError::Outdated)?;
+            let (topic, partition) = (&**log.topic(), log.id().partition.0);
+            broker_log::warn!(topic, partition, from = end.0, to = log_end.0, "saved divergent records");
+        }
+        Ok(())
+    }
+
+    /// Returns the partition of `NAME.diverged`, once the controller has created it.
+    async fn create_target(&self) -> Result<TopicIdPartition, ResyncError> {
+        for _ in 0..TRIES {
+            {
+                let image = self.host.image();
+                let topic = image.topic_by_id(self.log.id().topic_id).ok_or(ResyncError::Outdated)?;
+                let name = diverged_topic_name(topic);
+                let role =
+                    image.topic(&name).and_then(|target| Some((target.id, target.configs.get(MIRROR_ROLE)?)));
+                if let Some((id, _)) = role.filter(|(_, role)| *role == ROLE_DIVERGED) {
+                    return Ok(TopicIdPartition::new(id, PartitionId(0)));
+                }
+                // The controller does not say why it fails, but decides by the same rules.
+                create_diverged_topic(
+                    &image,
+                    topic,
+                    &mut DecideContext { random: &mut || self.host.random_bits() },
+                )
+                .map_err(|error| ResyncError::Blocked(format!("cannot create the topic {name}: {error}")))?;
+            }
+            self.report(LeaderEvent::HasSuffix);
+            self.backoff().await?;
+        }
+        Err(ResyncError::Blocked("the controller does not respond".to_owned()))
+    }
+
+    async fn append(&self, target: TopicIdPartition, batch: Bytes) -> Result<(), ResyncError> {
+        let mut tries = 1..TRIES;
+        while let Err(code) = peers::append(&self.host, target, batch.clone()).await {
+            let name =
+                self.host.image().topic_by_id(target.topic_id).ok_or(ResyncError::Outdated)?.name.clone();
+            if tries.next().is_none() || !code.is_retriable() {
+                return Err(ResyncError::Blocked(format!("the topic {name} responds with {}", code.name())));
+            }
+            self.backoff().await?;
+        }
+        Ok(())
+    }
+}
+
+impl Piece {
+    /// The outcome of the batch's transaction; `None` if the batch is not saved.
+    fn outcome(&mut self, batch: &BatchView<'_>) -> Option<&'static str> {
+        let is_in = |transactions: &BTreeMap<i64, Offset>| {
+            transactions.get(&batch.producer_id()).is_some_and(|first| first.0 < batch.next_offset())
+        };
+        let outcome = match self.aborted.is_aborted(batch) {
+            _ if batch.is_control() => return None,
+            true => "aborted",
+            false if !batch.is_transactional() => "none",
+            false if is_in(&self.open) => "open",
+            false => "committed",
+        };
+        (batch.next_offset() > self.end.0 || outcome == "committed" && is_in(&self.open_at_end))
+            .then_some(outcome)
+    }
+
+    /// Builds the batches for `NAME.diverged`. They keep their codec, so that a large record still fits.
+    fn convert(mut self) -> Result<Vec<Bytes>, BatchError> {
+        let (bytes, partition) = (self.batches.clone(), self.partition.to_string());
+        let (mut converted, mut current) = (Vec::new(), None::<(_, BatchBuilder)>);
+        for batch in iter_batches(&bytes) {
+            let batch = batch?;
+            batch.check_crc()?;
+            let Some(outcome) = self.outcome(&batch).filter(|_| batch.record_count() > 0) else { continue };
+            let (compression, epoch) = (batch.compression()?, batch.leader_epoch().to_string());
+            let payload = decompress(&batch, DECOMPRESSED_BYTES_MAX)?;
+            for record in RecordIter::new(&batch, &payload) {
+                let record = record?;
+                if record.offset < self.log_start.0 {
+                    continue;
+                }
+                let is_full = |(codec, builder): &mut (_, BatchBuilder)| {
+                    *codec != compression || builder.uncompressed_size() + record.size > self.max_bytes
+                };
+                if let Some((_, full)) = current.take_if(is_full) {
+                    converted.push(full.build()?);
+                }
+                let new =
+                    || (compression, BatchBuilder::new(BatchOptions { compression, ..Default::default() }));
+                let offset = record.offset.to_string();
+                let added = HEADERS.into_iter().zip([&*partition, &*offset, &*epoch, outcome]);
+                let added = added
+                    .map(|(key, value)| RecordHeader { key: key.as_bytes(), value: Some(value.as_bytes()) });
+                let headers: Vec<_> = record.headers.clone().chain(added).collect();
+                current.get_or_insert_with(new).1.append(
+                    record.timestamp,
+                    record.key,
+                    record.value,
+                    &headers,
+                );
+            }
+        }
+        converted.extend(current.map(|(_, last)| last.build()).transpose()?);
+        Ok(converted)
+    }
+}

@@ -1,0 +1,160 @@
+//! Tests of operators' mistakes and disasters. In each, no record is lost, and the health check or the command
+//! says what is wrong.
+
+use super::commands::{assert_has, mirrored_pair};
+use super::*;
+use crate::harness::brokerctl::{json, numbers};
+
+/// Waits for a problem of the mirror, and asserts that it fails the health check.
+#[track_caller]
+fn await_unhealthy(broker: &RunningBroker, kind: &str) -> String {
+    let message = await_problem(broker, kind);
+    assert_has(&error_of(broker, "cluster --check"), &[&message]);
+    message
+}
+
+#[test]
+fn a_source_that_returns_after_a_failover_is_fenced_and_fails_back_without_losing_its_records() {
+    let (mut east, mut west) = mirrored_pair();
+    west.kill();
+    brokerctl(&east, "produce t", "only in the east\n");
+    east.kill();
+    west.restart();
+    assert_has(&run(&west, "mirror failover dr --no-wait"), &["dr: failover started"]);
+    await_state(&west, "stopped");
+    brokerctl(&west, "produce t", &numbers(4..=5));
+
+    east.restart();
+    await_state(&east, "fenced");
+    assert!(is_read_only(&east, "t"));
+    assert_has(&run(&east, "mirror describe dr"), &["has taken over", "'brokerctl mirror failback dr'"]);
+    let report = run(&east, &format!("mirror failback dr --from {} --wait 45", west.kafka));
+    assert_has(&report, &["dr: failed back", "are kept in t.diverged"]);
+    assert_eq!(run(&east, "consume t.diverged"), "only in the east\n");
+    run(&east, "mirror promote dr --wait 45");
+    brokerctl(&east, "produce t", "6\n");
+    assert_eq!(run(&east, "consume t"), numbers(1..=6));
+    assert!(is_read_only(&west, "t"));
+}
+
+#[test]
+fn two_writable_clusters_fail_the_health_check_until_one_fails_back() {
+    let (east, west) = mirrored_pair();
+    run(&west, "mirror failover dr --keep-source --wait 45");
+    brokerctl(&east, "produce t", "east\n");
+    brokerctl(&west, "produce t", "west\n");
+    await_unhealthy(&west, "both_writable");
+    run(&west, "cluster --wait 45");
+
+    run(&east, &format!("mirror failback dr --from {} --wait 45", west.kafka));
+    await_copied(&east, &west, "t");
+    assert_eq!(run(&east, "consume t"), numbers(1..=3) + "west\n");
+    assert_eq!(run(&east, "consume t.diverged"), "east\n");
+    await_mirror(&west, |mirror| mirror["problems"] == serde_json::json!([]));
+    run(&west, "cluster --check");
+}
+
+#[test]
+fn records_that_the_source_has_lost_are_kept_and_saved_by_a_resync() {
+    let (mut source, mut target) = mirrored_pair();
+    source.snapshot();
+    brokerctl(&source, "produce t", "lost\n");
+    await_copied(&target, &source, "t");
+    target.kill();
+    source.roll_back();
+    brokerctl(&source, "produce t", &numbers(4..=5));
+    target.restart();
+    assert_has(&await_unhealthy(&target, "diverged"), &["resync"]);
+    assert_eq!(run(&target, "consume t"), numbers(1..=3) + "lost\n");
+    assert_has(
+        &run(&target, "mirror resync dr --topic t --wait 45"),
+        &["dr: resynced", "are kept in t.diverged"],
+    );
+    await_copied(&target, &source, "t");
+    assert_eq!(run(&target, "consume t"), numbers(1..=5));
+    assert_eq!(run(&target, "consume t.diverged"), "lost\n");
+    await_mirror(&target, |_| try_brokerctl(&target, "cluster --check", "").is_ok());
+}
+
+#[test]
+fn a_mirror_of_a_mirror_skips_the_copies() {
+    let (first, second) = mirrored_pair();
+    run(&second, "topic create own");
+    brokerctl(&second, "produce own", "mine\n");
+    let third = Site::start(&[]);
+    assert_has(&error_of(&third, &format!("mirror create dr --from {}", second.kafka)), &["Choose another"]);
+    assert_has(
+        &run(&third, &format!("mirror create chain --from {}", second.kafka)),
+        &["itself a read-only copy"],
+    );
+    await_copied(&third, &second, "own");
+    wait_until(|| {
+        try_brokerctl(&third, "cluster --check", "").is_err_and(|(_, text)| text.contains("read-only copy"))
+    });
+    assert_eq!(json(&third, "topic list").as_array().map(Vec::len), Some(1));
+    run(&third, "mirror promote chain --wait 45");
+    brokerctl(&first, "produce t", "4\n");
+    await_copied(&second, &first, "t");
+}
+
+#[test]
+fn a_topic_belongs_to_one_mirror_and_a_local_topic_to_none() {
+    let (source, target) = mirrored_pair();
+    let other = Site::start(&[]);
+    for (site, topic) in [(&other, "t"), (&other, "local"), (&target, "local")] {
+        run(site, &format!("topic create {topic}"));
+        brokerctl(site, &format!("produce {topic}"), &format!("{}\n", site.kafka));
+    }
+    assert_has(&run(&target, &format!("mirror create second --from {}", other.kafka)), &["warning"]);
+    await_mirror(&target, |_| {
+        let problems = &json(&target, "mirror describe second")["problems"];
+        let is_skipped = |problem: &&Value| problem["kind"] == "topic_skipped";
+        problems.as_array().expect("a list").iter().filter(is_skipped).count() == 2
+    });
+    assert_has(&error_of(&target, "cluster --check"), &["second", "local"]);
+    run(&target, "mirror failover second --wait 45");
+    assert!(is_read_only(&target, "t") && !is_read_only(&other, "t"));
+    brokerctl(&source, "produce t", "4\n");
+    await_copied(&target, &source, "t");
+    assert_eq!(run(&target, "consume t"), numbers(1..=4));
+    assert_eq!(run(&target, "consume local"), format!("{}\n", target.kafka));
+}
+
+#[test]
+fn a_cluster_cannot_mirror_itself() {
+    let site = Site::start(&[]);
+    run(&site, "topic create t");
+    assert_has(&error_of(&site, &format!("mirror create dr --from {}", site.kafka)), &["itself"]);
+    assert_eq!(json(&site, "mirror list"), serde_json::json!([]));
+    assert!(!is_read_only(&site, "t"));
+}
+
+#[test]
+fn a_standby_that_is_restored_from_a_backup_is_paused_until_it_is_resumed() {
+    let bucket = tempfile::tempdir().expect("a directory");
+    let url = format!("file://{}", bucket.path().display());
+    let settings = [&format!("remote_url={url}"), "restore_point_interval_ms=200"];
+    let (source, mut standby) = (Site::start(&[]), Site::start(&settings));
+    run(&source, "topic create t");
+    brokerctl(&source, "produce t", &numbers(1..=3));
+    create(&standby, &source, "");
+    await_copied(&standby, &source, "t");
+    let copied_ms = now_ms();
+    wait_until(|| {
+        let points = json(&standby, "cluster restore-points");
+        let is_later =
+            |point: &Value| point["complete"] == true && point["time_ms"].as_i64() > Some(copied_ms + 1000);
+        points.as_array().expect("a list").iter().any(is_later)
+    });
+    standby.kill();
+    brokerctl(&source, "produce t", "4\n");
+
+    let restored = Site::start(&settings);
+    run(&restored, &format!("cluster restore {url} --force"));
+    await_unhealthy(&restored, "restored");
+    assert_eq!(describe(&restored)["state"], "paused");
+    assert!(is_read_only(&restored, "t"));
+    run(&restored, "mirror resume dr");
+    await_copied(&restored, &source, "t");
+    assert_eq!(run(&restored, "consume t"), numbers(1..=4));
+}

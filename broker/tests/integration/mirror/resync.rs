@@ -1,0 +1,173 @@
+//! Tests of the truncation of committed records. The east accepts records that the west never gets, and then
+//! fails back.
+
+use super::commands::assert_has;
+use super::*;
+use crate::client::Client;
+use crate::harness::brokerctl::{numbers, replicas};
+use crate::harness::cluster::RunningCluster;
+use crate::transactions::producer::{Producer, Protocol, committed_values};
+
+/// Returns a west that has copied the topics, after which both clusters accept writes.
+fn fork(east: &RunningBroker, topics: &[&str]) -> Site {
+    let west = Site::start(&[]);
+    create(&west, east, "");
+    topics.iter().for_each(|topic| await_copied(&west, east, topic));
+    run(&west, "mirror failover dr --keep-source --wait 45");
+    west
+}
+
+fn fail_back(east: &RunningBroker, west: &RunningBroker) {
+    run(east, &format!("mirror failback dr --from {} --wait 45", west.kafka));
+}
+
+/// The value, original offset and transaction outcome of each record in `t.diverged`.
+fn saved(broker: &RunningBroker) -> Vec<String> {
+    let describe = |line: &str| {
+        let record: Value = serde_json::from_str(line).expect("JSON");
+        let headers = record["headers"].as_array().expect("a list");
+        let header = |name: &str| &headers.iter().find(|header| header[0] == name).expect(name)[1];
+        let parts = [&record["value"], header("__mirror.offset"), header("__mirror.transaction")];
+        parts.map(|part| part.as_str().expect("text")).join(" ")
+    };
+    run(broker, "consume t.diverged --json").lines().map(describe).collect()
+}
+
+fn partition(broker: &RunningBroker, topic: &str) -> Value {
+    let described = try_brokerctl(broker, &format!("--json topic describe {topic}"), "");
+    described.map_or(Value::Null, |text| {
+        serde_json::from_str::<Value>(&text).expect("JSON")["partitions"][0].take()
+    })
+}
+
+fn await_evicted(broker: &RunningBroker, topic: &str) {
+    wait_until(|| {
+        let log = partition(broker, topic);
+        log["local_start_offset"].is_i64() && log["local_start_offset"] == log["log_end_offset"]
+    });
+}
+
+/// Commits a transaction in the east that the west has aborted at the fork.
+fn fork_within_a_transaction(east: &RunningBroker) -> Site {
+    let mut client = Client::new(east);
+    let mut producer = Producer::init(&mut client, Protocol::Old);
+    assert!(producer.write(&mut client, 0, "common").is_none() && producer.end(&mut client, true).is_none());
+    wait_until(|| producer.write(&mut client, 0, "first half").is_none());
+    let west = Site::start(&[]);
+    create(&west, east, "");
+    await_mirror(&west, |mirror| mirror["topics"][0]["partitions"][0]["end_offset"] == 3);
+    run(&west, "mirror failover dr --keep-source --wait 45");
+    brokerctl(&west, "produce t", "west\n");
+    for (value, commits) in [("second half", Some(true)), ("aborted", Some(false)), ("open", None)] {
+        wait_until(|| producer.write(&mut client, 0, value).is_none());
+        assert!(commits.is_none_or(|commits| producer.end(&mut client, commits).is_none()));
+    }
+    west
+}
+
+#[track_caller]
+fn assert_transaction_is_saved(east: &RunningBroker, west: &RunningBroker) {
+    fail_back(east, west);
+    await_copied(east, west, "t");
+    assert_eq!(saved(east)[..3], ["first half 2 committed", "second half 3 committed", "aborted 5 aborted"]);
+    assert_eq!(run(east, "consume t"), "common\nwest\n");
+}
+
+#[test]
+fn a_transaction_that_the_new_history_aborts_is_saved_whole() {
+    let east = Site::start(&[]);
+    run(&east, "topic create t");
+    let west = fork_within_a_transaction(&east);
+    assert_transaction_is_saved(&east, &west);
+    assert_eq!(committed_values(&mut Client::new(&east), 0), ["common", "west"]);
+    assert_eq!(saved(&east).len(), 4);
+}
+
+#[test]
+fn an_uploaded_transaction_gets_the_outcome_of_the_new_history() {
+    let bucket = tempfile::tempdir().expect("a directory");
+    let url = format!("remote_url=file://{}", bucket.path().display());
+    let east = Site::start(&[&url, "log_retention_check_interval_ms=100"]);
+    run(&east, "topic create t --config remote.storage.enable=true");
+    let west = fork_within_a_transaction(&east);
+    // A new session of the producer aborts its open transaction.
+    Producer::init(&mut Client::new(&east), Protocol::Old);
+    run(&east, "topic alter t --set local.retention.ms=0");
+    wait_until(|| partition(&east, "t")["local_start_offset"].as_i64() > Some(7));
+    assert_transaction_is_saved(&east, &west);
+}
+
+#[test]
+fn chunks_are_truncated_and_their_records_do_not_return_after_a_restart() {
+    let bucket = tempfile::tempdir().expect("a directory");
+    let url = format!("remote_url=file://{}", bucket.path().display());
+    let mut east =
+        Site::start(&[&url, "log_retention_check_interval_ms=100", "restore_point_interval_ms=200"]);
+    run(&east, "topic create t --config remote.storage.enable=true");
+    brokerctl(&east, "produce t", &numbers(1..=3));
+    let west = fork(&east, &["t"]);
+    brokerctl(&east, "produce t", "east 1\neast 2\n");
+    run(&east, "topic alter t --set local.retention.ms=0");
+    await_evicted(&east, "t");
+
+    fail_back(&east, &west);
+    east.restart();
+    wait_until(|| partition(&east, "t")["log_end_offset"] == 3);
+    brokerctl(&west, "produce t", "4\n");
+    await_copied(&east, &west, "t");
+    await_evicted(&east, "t");
+    assert_eq!(run(&east, "consume t"), numbers(1..=4));
+    assert_eq!(saved(&east), ["east 1 3 none", "east 2 4 none"]);
+}
+
+#[test]
+fn a_log_that_was_compacted_beyond_the_fork_is_saved_whole_and_copied_again() {
+    let east = Site::start(&["log_cleaner_backoff_ms=50"]);
+    run(&east, "topic create t --config cleanup.policy=compact");
+    brokerctl(&east, "produce t -K :", "a:common\nb:kept\n");
+    let west = fork(&east, &["t"]);
+    run(&east, "topic alter t --set max.compaction.lag.ms=1");
+    brokerctl(&east, "produce t -K :", "a:east\n");
+    wait_until(|| run(&east, "consume t") == "kept\neast\n");
+
+    fail_back(&east, &west);
+    await_copied(&east, &west, "t");
+    assert_eq!(run(&east, "consume t"), "common\nkept\n");
+    assert_eq!(saved(&east), ["kept 1 none", "east 2 none"]);
+}
+
+#[test]
+fn a_log_stays_whole_while_another_topic_has_the_name_for_its_suffix() {
+    let east = Site::start(&[]);
+    run(&east, "topic create t");
+    brokerctl(&east, "produce t", "common\n");
+    let west = fork(&east, &["t"]);
+    run(&east, "topic create t.diverged");
+    brokerctl(&east, "produce t", "east\n");
+    run(&east, &format!("mirror failback dr --from {} --no-wait", west.kafka));
+    assert_has(&await_problem(&east, "diverged"), &["keeps its records", "t.diverged", "exists"]);
+    assert_eq!(run(&east, "consume t") + &run(&east, "consume t.diverged"), "common\neast\n");
+
+    run(&east, "topic delete t.diverged");
+    await_copied(&east, &west, "t");
+    assert_eq!(saved(&east), ["east 1 none"]);
+}
+
+#[test]
+fn a_replica_that_is_down_during_a_resync_truncates_when_it_returns() {
+    let settings = ["offsets_topic_num_partitions=2", "journal_file_bytes=4MiB", "low_space_bytes=1MiB"];
+    let mut east = RunningCluster::start(3, &settings);
+    run(east.node(1), "topic create t --partitions 1 --replication-factor 3");
+    brokerctl(east.node(1), "produce t", &numbers(1..=3));
+    let west = fork(east.node(1), &["t"]);
+    brokerctl(east.node(1), "produce t", "east 1\neast 2\n");
+    assert_eq!(east.terminate(3), Some(0));
+
+    fail_back(east.node(1), &west);
+    east.restart(3);
+    wait_until(|| replicas(east.node(1), "t").1);
+    run(east.node(1), "partition move t --to 3");
+    wait_until(|| partition(east.node(3), "t")["leader"] == 3);
+    assert_eq!(run(east.node(3), "consume t"), numbers(1..=3));
+    assert_eq!(saved(east.node(1)), ["east 1 3 none", "east 2 4 none"]);
+}

@@ -1,0 +1,115 @@
+//! Tests of the orders in which commands and fences may arrive.
+
+use coord_base::config::{ROLE_COPY, ROLE_FENCED};
+use coord_base::types::BrokerId;
+
+use super::*;
+use crate::PartitionImage;
+use crate::decide::FORMAT_VERSION;
+use crate::decide::testing::replay;
+use crate::mirror::{Definition, Phase, Switch};
+
+const TOPIC: Uuid = Uuid::from_u128(7);
+const PEER_TOPIC: Uuid = Uuid::from_u128(8);
+
+/// A cluster with one topic, and no mirror.
+struct Cluster(MetadataImage);
+
+impl Cluster {
+    fn new() -> Cluster {
+        let (mut image, broker) = (MetadataImage::new(), BrokerId(1));
+        let partitions = vec![Arc::new(PartitionImage::new(broker, [broker].into(), [broker].into()))];
+        let records = [
+            MetadataRecord::FeatureLevel { feature: FORMAT_VERSION.to_owned(), level: 3 },
+            MetadataRecord::Topic { topic_id: TOPIC, name: "t".into(), configs: Vec::new(), partitions },
+        ];
+        replay(&mut image, &records);
+        Cluster(image)
+    }
+
+    fn alter(&mut self, command: Command) -> Result<(), CoordError> {
+        let records = alter_mirror(&self.0, "dr", command)?.records;
+        replay(&mut self.0, &records);
+        Ok(())
+    }
+
+    fn fence(&mut self, generation: i64) -> Result<(), CoordError> {
+        self.alter(Command::Fence(Definition::selecting_all(), peer(generation), links()))
+    }
+
+    fn fail_back(&mut self, generation: i64, peer_switch: PeerSwitch) -> Result<(), CoordError> {
+        self.alter(Command::Failback(Failback {
+            own_generation: self.0.mirrors().get("dr").map(|mirror| mirror.status.generation),
+            definition: Definition::selecting_all(),
+            peer: peer(generation),
+            peer_switch,
+            links: links(),
+            partition_counts: [(PEER_TOPIC, 1)].into(),
+        }))
+    }
+
+    fn state(&self) -> (Phase, Option<&str>) {
+        (self.0.mirrors().get("dr").unwrap().status.phase, self.0.topic("t").unwrap().mirror_role())
+    }
+}
+
+fn peer(generation: i64) -> Peer {
+    Peer { cluster_id: "west".to_owned(), producer_id_key: 1 << 40, generation }
+}
+
+fn links() -> Vec<Link> {
+    vec![Link { topic_id: TOPIC, peer_topic_id: PEER_TOPIC, fork_offsets: Vec::new() }]
+}
+
+fn is_superseded(result: Result<(), CoordError>) -> bool {
+    matches!(result, Err(CoordError::InvalidUpdateVersion(_)))
+}
+
+#[test]
+fn a_fence_has_no_effect_after_its_unfence_whichever_arrives_first() {
+    for is_fenced_first in [true, false] {
+        let mut east = Cluster::new();
+        if is_fenced_first {
+            east.fence(5).unwrap();
+        }
+        east.alter(Command::Unfence(peer(5))).unwrap();
+        assert!(is_superseded(east.fence(5)));
+        assert_eq!(east.state(), (Phase::Stopped(Switch::Canceled), None));
+
+        east.fence(6).unwrap();
+        assert!(is_superseded(east.alter(Command::Unfence(peer(5)))));
+        assert_eq!(east.state(), (Phase::Fenced, Some(ROLE_FENCED)));
+    }
+}
+
+#[test]
+fn a_fenced_cluster_that_takes_over_again_ignores_the_earlier_fence() {
+    let mut east = Cluster::new();
+    east.fence(5).unwrap();
+    east.alter(Command::Failover { is_consistent: false, keeps_source: false, min_generation: 0 }).unwrap();
+    assert!(is_superseded(east.fence(5)));
+    assert!(east.fail_back(5, PeerSwitch::Stopped).is_err());
+    assert_eq!(east.state(), (Phase::Stopped(Switch::Failover), None));
+}
+
+#[test]
+fn a_failback_needs_a_writable_peer_and_survives_a_delayed_fence() {
+    let mut east = Cluster::new();
+    assert!(east.fail_back(0, PeerSwitch::NoMirror).is_err());
+    assert!(east.fail_back(5, PeerSwitch::NotStopped).is_err());
+    east.fail_back(5, PeerSwitch::Stopped).unwrap();
+    east.fence(5).unwrap();
+    assert_eq!(east.state(), (Phase::Mirroring, Some(ROLE_COPY)));
+    assert!(east.alter(Command::Delete).is_err(), "the topic would stay read-only");
+}
+
+#[test]
+fn a_restored_mirror_is_paused_and_a_step_of_its_earlier_task_has_no_effect() {
+    let mut east = Cluster::new();
+    east.fail_back(5, PeerSwitch::Stopped).unwrap();
+    let earlier = east.0.mirrors().get("dr").unwrap().status.clone();
+    let records = suspend_mirrors(&east.0);
+    replay(&mut east.0, &records);
+    assert_eq!(east.state(), (Phase::Paused, Some(ROLE_COPY)));
+    assert!(!advance_mirror(&east.0, "dr", &earlier, Progress::Problems(Vec::new())).reply);
+}

@@ -1,0 +1,202 @@
+//! The states of a mirror and of its partitions. Any controller can complete a switch from them.
+
+use storage::{LeaderEpoch, Offset, wire_enum, wire_struct};
+
+use super::Definition;
+
+/// Starts the reason for a divergence that only copying the whole log again can repair.
+pub const MISSED_COMPACTION: &str = "the copy may have missed tombstones";
+
+/// The part of a mirror that operators' commands change.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct MirrorStatus {
+    pub definition: Definition,
+    /// Pinned when the mirror is created.
+    pub source_cluster_id: String,
+    /// Translates producer ids. It is pinned and shared with the peer, because a restore changes a cluster's id.
+    pub producer_id_key: i64,
+    pub phase: Phase,
+    /// Orders the switches between the two clusters, so that a delayed fence or unfence has no effect.
+    pub generation: i64,
+    /// Whether a stopped mirror leaves the source as it is: at the operator's request, after a restore, or
+    /// because the source has already answered the failover's fence.
+    pub keeps_source: bool,
+    /// The definition of the source's mirror of this cluster, which a promotion passes to the source.
+    pub reverse: Option<Definition>,
+}
+wire_struct!(MirrorStatus: definition, source_cluster_id, producer_id_key, phase, generation, keeps_source, reverse);
+
+impl MirrorStatus {
+    /// The generation of a new switch.
+    pub fn next_generation(&self, minimum: i64) -> i64 {
+        self.generation.saturating_add(1).max(minimum)
+    }
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Phase {
+    Mirroring,
+    Paused,
+    /// Fences the source, and copies up to its final cut.
+    Promoting,
+    /// Unfences the source after a canceled promotion, and still copies.
+    Resuming,
+    /// Leaders end open transactions. A topic becomes writable once all its partitions have stopped.
+    Stopping(Switch),
+    /// All topics are writable.
+    Stopped(Switch),
+    /// The other cluster has taken over. The topics reject producers, and nothing is copied yet.
+    Fenced,
+}
+wire_enum!(Phase: 0 Mirroring, 1 Paused, 2 Promoting, 3 Resuming, 4 Stopping(switch), 5 Stopped(switch), 6 Fenced);
+
+/// Why a mirror stops.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Switch {
+    Promote,
+    Failover,
+    ConsistentFailover,
+    /// The other cluster has canceled its promotion.
+    Canceled,
+}
+wire_enum!(Switch: 0 Promote, 1 Failover, 2 ConsistentFailover, 3 Canceled);
+
+impl Phase {
+    /// Whether leaders fetch from the source.
+    pub fn is_copying(self) -> bool {
+        matches!(self, Phase::Mirroring | Phase::Promoting | Phase::Resuming)
+    }
+
+    /// The name in DescribeMirrors and metrics.
+    pub fn name(self) -> &'static str {
+        match self {
+            Phase::Mirroring => "mirroring",
+            Phase::Paused => "paused",
+            Phase::Promoting => "promoting",
+            Phase::Resuming => "resuming",
+            Phase::Stopping(_) => "stopping",
+            Phase::Stopped(_) => "stopped",
+            Phase::Fenced => "fenced",
+        }
+    }
+
+    pub fn switch(self) -> Option<Switch> {
+        match self {
+            Phase::Stopping(switch) | Phase::Stopped(switch) => Some(switch),
+            _ => None,
+        }
+    }
+}
+
+impl Switch {
+    /// The name in DescribeMirrors.
+    pub fn name(self) -> &'static str {
+        match self {
+            Switch::Promote => "promote",
+            Switch::Failover => "failover",
+            Switch::ConsistentFailover => "consistent-failover",
+            Switch::Canceled => "canceled",
+        }
+    }
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct MirrorPartition {
+    pub state: PartitionState,
+    /// The latest source epochs, oldest first. Each is committed before its first batch is appended.
+    pub source_epochs: Vec<SourceEpoch>,
+}
+wire_struct!(MirrorPartition: state, source_epochs);
+
+/// A leader epoch of the source, and the first offset that was copied from it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct SourceEpoch {
+    pub epoch: LeaderEpoch,
+    pub start: Offset,
+}
+wire_struct!(SourceEpoch: epoch, start);
+
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub enum PartitionState {
+    /// The leader fetches, or ends the open transactions if the mirror is stopping.
+    #[default]
+    Copying,
+    /// The source has lost or replaced copied records, for the given reason. The log may be their only copy.
+    Diverged(String),
+    /// The leader saves the log's suffix in `NAME.diverged`.
+    Resyncing(Resync),
+    /// The suffix is saved, and the replicas discard it.
+    Truncating(Truncation),
+    Stopped(Fork),
+}
+wire_enum!(PartitionState: 0 Copying, 1 Diverged(reason), 2 Resyncing(resync), 3 Truncating(truncation), 4 Stopped(fork));
+
+impl PartitionState {
+    /// The name in DescribeMirrors.
+    pub fn name(&self) -> &'static str {
+        match self {
+            PartitionState::Copying => "copying",
+            PartitionState::Diverged(_) => "diverged",
+            PartitionState::Resyncing(_) => "resyncing",
+            PartitionState::Truncating(_) => "truncating",
+            PartitionState::Stopped(_) => "stopped",
+        }
+    }
+}
+
+/// Where a resync truncates the log.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Resync {
+    /// After the last batch that the source has too. A failback knows an upper bound: the source's fork offset.
+    ToSource(Option<Offset>),
+    /// At this offset of the mirror's cut. It needs no source.
+    ToCut(Offset),
+}
+wire_enum!(Resync: 0 ToSource(limit), 1 ToCut(offset));
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Truncation {
+    /// The log end offset afterwards.
+    pub end: Offset,
+    /// Whether the whole log is discarded, and restarts at `end`.
+    pub restarts: bool,
+    /// The first offset of the transactions that are open at `end`, or `end`. No chunk may extend beyond it.
+    pub stable_end: Offset,
+    /// The epoch of the leader that saved the suffix. Records of later epochs are never removed.
+    pub leader_epoch: LeaderEpoch,
+}
+wire_struct!(Truncation: end, restarts, stable_end, leader_epoch);
+
+/// Where a partition stopped being a copy.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Fork {
+    /// No record from here on is a copy. After a leader change, local markers may precede it.
+    pub offset: Offset,
+    /// The source's last known high watermark.
+    pub source_end: Option<Offset>,
+    pub aborted_transactions: u32,
+}
+wire_struct!(Fork: offset, source_end, aborted_transactions);
+
+impl Fork {
+    /// For the partitions of a fenced topic, whose fork only the peer knows.
+    pub const UNKNOWN: Fork = Fork { offset: Offset(-1), source_end: None, aborted_transactions: 0 };
+}
+
+impl MirrorPartition {
+    pub fn fork(&self) -> Option<Fork> {
+        match self.state {
+            PartitionState::Stopped(fork) if fork != Fork::UNKNOWN => Some(fork),
+            _ => None,
+        }
+    }
+
+    pub fn fork_offset(&self) -> Option<Offset> {
+        self.fork().map(|fork| fork.offset)
+    }
+
+    /// The source epoch of the copied record at `offset`, if it is still known.
+    pub fn source_epoch_at(&self, offset: Offset) -> Option<LeaderEpoch> {
+        self.source_epochs.iter().rev().find(|entry| entry.start <= offset).map(|entry| entry.epoch)
+    }
+}

@@ -1,0 +1,28 @@
+//! What the leader of a mirrored partition knows about its progress.
+
+use storage::{LeaderEpoch, Offset, TopicIdPartition, wire_struct};
+
+use crate::metadata::mirror::Problem;
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct PartitionStatus {
+    /// The local id.
+    pub id: TopicIdPartition,
+    pub log_start_offset: Offset,
+    pub high_watermark: Offset,
+    /// The source's last known high watermark.
+    pub source_end: Option<Offset>,
+    /// The source's leader epoch in which the log is known to be a prefix of the source's.
+    pub verified_epoch: Option<LeaderEpoch>,
+    /// From here on, the source had neither compacted nor deleted a record before it was copied.
+    pub gap_end: Offset,
+    pub problem: Option<Problem>,
+}
+wire_struct!(PartitionStatus: id, log_start_offset, high_watermark, source_end, verified_epoch, gap_end, problem);
+
+impl PartitionStatus {
+    /// Searches a list that is ordered by id.
+    pub fn find(partitions: &[PartitionStatus], id: TopicIdPartition) -> Option<&PartitionStatus> {
+        partitions.binary_search_by_key(&id, |status| status.id).ok().map(|index| &partitions[index])
+    }
+}

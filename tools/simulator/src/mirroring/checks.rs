@@ -1,0 +1,219 @@
+//! The invariants across both clusters. Each check returns a description of the violation.
+
+use std::collections::BTreeMap;
+
+use coord::metadata::mirror::{PartitionState, Phase, Switch};
+use coord::mirror::ProducerIdMap;
+use storage::{Offset, PartitionId, TopicIdPartition};
+
+use super::logs::{batch_at, conflicts, difference, is_copied_from};
+use super::model::{CommittedBatch, GroupPartition};
+use super::{TOPICS, TRANSACTORS};
+use crate::history::History;
+use crate::oracle::{Oracle, Violation};
+use crate::shard::StoredBatch;
+use crate::transactions::Work;
+
+/// The oracle of the cluster that is checked, and that of the other.
+#[derive(Clone, Copy)]
+pub(super) struct Clusters<'a> {
+    pub own: &'a Oracle,
+    pub other: &'a Oracle,
+}
+
+pub(super) type Checked = Result<(), Violation>;
+
+fn ensure(holds: bool, id: TopicIdPartition, text: impl FnOnce() -> String) -> Checked {
+    if holds { Ok(()) } else { Err(Violation { partition: Some(id), text: text() }) }
+}
+
+fn end(oracle: &Oracle, id: TopicIdPartition) -> Offset {
+    oracle.history(id).map_or(Offset::ZERO, History::end)
+}
+
+impl<'a> Clusters<'a> {
+    /// The other cluster's id of a partition.
+    pub(super) fn other_id(self, id: TopicIdPartition) -> Option<TopicIdPartition> {
+        let topic = self.other.committed_image.topic(self.own.topic_name(id))?;
+        Some(TopicIdPartition::new(topic.id, id.partition))
+    }
+
+    fn other_history(self, id: TopicIdPartition) -> Option<&'a History> {
+        self.other.history(self.other_id(id)?)
+    }
+
+    fn producer_ids(self) -> ProducerIdMap {
+        let [other, own] =
+            [self.other, self.own].map(|oracle| protocol::uuid_text(oracle.committed_image.cluster_id()));
+        ProducerIdMap::new(&other, &own)
+    }
+
+    /// Checks that a batch continues a log that the source has had, or that local writes are allowed. Returns
+    /// whether it is a copy.
+    pub(super) fn check_batch(self, committed: &CommittedBatch) -> Result<bool, Violation> {
+        let CommittedBatch { id, ref batch, ref previous, ref state } = *committed;
+        let (view, span, source) = (batch.view(), batch.span, self.other_history(id));
+        let is_compacted = self.own.history(id).is_some_and(|history| history.compaction.is_some());
+        let source_start = source.map_or(Offset::ZERO, |source| source.requested_log_start);
+        // In place of deleted records, a mirror aborts the transactions whose markers it may have missed.
+        let is_gap_marker =
+            |batch: &StoredBatch| batch.view().is_control() && batch.span.end_offset <= source_start;
+        let previous = previous.as_ref().filter(|previous| !is_gap_marker(previous));
+        if view.record_count() == 0 && !view.is_transactional() || is_gap_marker(batch) {
+            let is_deleted = span.end_offset <= source_start;
+            ensure(is_compacted || is_deleted, id, || {
+                format!("{span:?} is a gap where the source has records")
+            })?;
+            return Ok(false);
+        }
+        let mut logs: Vec<_> = source.into_iter().flat_map(History::versions).collect();
+        logs.retain(|log| is_copied_from(batch, log, &self.producer_ids(), is_compacted));
+        if logs.is_empty() {
+            return self.check_local_write(committed).map(|()| false);
+        }
+        let is_open = state.as_ref().is_none_or(|state| matches!(state, PartitionState::Stopped(_)));
+        ensure(!is_open, id, || format!("the copy {span:?} is committed after the partition has stopped"))?;
+        let continues = logs.iter().any(|log| previous.is_none_or(|previous| !conflicts(previous, log)));
+        ensure(continues, id, || format!("{span:?} is copied after records that the source has replaced"))?;
+        Ok(true)
+    }
+
+    fn check_local_write(self, CommittedBatch { id, batch, state, .. }: &CommittedBatch) -> Checked {
+        let is_marker = batch.view().is_control();
+        let is_allowed = match state {
+            // A leader may accept writes until it learns of the failback, which then saves them.
+            None | Some(PartitionState::Resyncing(_) | PartitionState::Truncating(_)) => true,
+            Some(_) => is_marker && self.own.phase().and_then(Phase::switch).is_some(),
+        };
+        ensure(is_allowed, *id, || format!("a copy commits {:?}, which the source has not", batch.span))?;
+        let promoted =
+            self.other.mirror().filter(|other| other.status.phase.switch() == Some(Switch::Promote));
+        let has_taken_over_since = |generation| {
+            self.own.mirror().is_some_and(|own| {
+                own.status.generation > generation
+                    && own.status.phase.switch().is_some_and(|s| s != Switch::Canceled)
+            })
+        };
+        ensure(promoted.is_none_or(|other| has_taken_over_since(other.status.generation)), *id, || {
+            format!("{:?} is committed after the other cluster was promoted", batch.span)
+        })
+    }
+
+    /// Checks a group offset that the mirror has written.
+    pub(super) fn check_copied_offset(self, key: &GroupPartition, offset: i64) -> Checked {
+        let Some(topic) = self.own.committed_image.topic(&key.1) else { return Ok(()) };
+        let id = TopicIdPartition::new(topic.id, PartitionId(key.2));
+        let logs = self.own.history(id).into_iter().flat_map(History::versions);
+        let end =
+            logs.filter_map(|log| Some(log.last()?.span.end_offset)).fold(end(self.own, id), Offset::max);
+        ensure(offset <= end.0, id, || format!("{key:?} gets offset {offset}, but the log ends at {end}"))?;
+        ensure(self.own.is_copy(&key.1), id, || {
+            format!("{key:?} gets offset {offset} although it is no copy")
+        })?;
+        // A failover also clamps the offsets that this cluster's clients committed before a failback.
+        let committed = |oracle: &Oracle| oracle.mirroring.as_ref()?.max_offsets.get(key).copied();
+        ensure(Some(offset) <= committed(self.other).max(committed(self.own)), id, || {
+            format!("{key:?} gets offset {offset}, which exceeds all that were committed")
+        })
+    }
+
+    /// Checks a partition that is about to accept writes.
+    pub(super) fn check_stopped(self, id: TopicIdPartition) -> Checked {
+        let switch = self.own.phase().and_then(Phase::switch);
+        let start = self.own.history(id).map_or(Offset::ZERO, |history| history.requested_log_start);
+        let open = self.own.transactions.first_open(id, start).filter(|_| switch != Some(Switch::Canceled));
+        ensure(open.is_none(), id, || {
+            format!("the copied transaction at {open:?} is open after the switch")
+        })?;
+        if switch == Some(Switch::Promote) { self.check_equal(id) } else { Ok(()) }
+    }
+
+    fn check_equal(self, id: TopicIdPartition) -> Checked {
+        let difference =
+            self.other_id(id).and_then(|other| difference([(self.own, id), (self.other, other)]));
+        ensure(difference.is_none(), id, || difference.unwrap_or_default())
+    }
+
+    /// Checks after a consistent failover or a promotion that each of the source's transactions is whole, and
+    /// that its output is committed if and only if its input is consumed.
+    pub(super) fn check_exactly_once(self) -> Checked {
+        let mut outcomes = BTreeMap::new();
+        // A lost tail of the input makes committed offsets exceed its end, and the mirror clamps those.
+        let input_end = self.own.mirrored_partitions().last().map_or(0, |id| end(self.own, *id).0);
+        let has_lost_input = self.other.counts.contains_key("source tails lost");
+        for id in self.own.mirrored_partitions() {
+            let (Some(own), Some(other_id)) = (self.own.history(id), self.other_id(id)) else { continue };
+            let source = self.other.history(other_id).into_iter();
+            for batch in source.flat_map(|source| source.batches_from(source.requested_log_start)) {
+                let Some((work, _)) = Work::from_batch(batch).filter(|_| batch.view().is_transactional())
+                else {
+                    continue;
+                };
+                let offset = batch.span.base_offset;
+                let copy = batch_at(&own.committed, offset);
+                let is_removed = offset < own.requested_log_start
+                    || copy.is_some_and(|copy| copy.view().record_count() == 0);
+                if is_removed || !self.other.transactions.is_local(work) {
+                    continue;
+                }
+                let is_committed = copy.is_some_and(|copy| Work::from_batch(copy) == Some((work, false)))
+                    && self.own.transactions.outcome(id, offset) == Some(true);
+                let is_whole = *outcomes.entry(work.transaction).or_insert(is_committed) == is_committed;
+                ensure(is_whole, id, || format!("the switch commits only part of {work:?}"))?;
+                let position = self.own.transactions.position(work.transaction.transactor);
+                let is_clamped = has_lost_input && position.max(work.to) >= input_end;
+                let is_exact = match (is_committed, self.other.transactions.outcome(other_id, offset)) {
+                    (true, Some(false)) => false,
+                    (true, _) => work.to <= position || is_clamped,
+                    (false, Some(true)) => work.to > position,
+                    (false, _) => true,
+                };
+                ensure(is_exact, id, || {
+                    format!(
+                        "after the switch, {work:?} has is_committed = {is_committed}, and the group is at {position}"
+                    )
+                })?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Describes what the mirror has yet to copy from an idle source.
+    pub(super) fn lag(self) -> Option<(Option<TopicIdPartition>, String)> {
+        let Some(mirror) = self.own.mirror().filter(|mirror| mirror.status.phase == Phase::Mirroring) else {
+            return Some((
+                None,
+                format!("the standby is {:?}, and the source {:?}", self.own.phase(), self.other.phase()),
+            ));
+        };
+        if mirror.topics.len() != TOPICS.len() {
+            return Some((
+                None,
+                format!("the mirror has {} topics: {:?}", mirror.topics.len(), mirror.problems),
+            ));
+        }
+        let mut input_end = 0;
+        for id in self.own.mirrored_partitions() {
+            let (own, other) = (end(self.own, id), end(self.other, self.other_id(id)?));
+            let state = mirror.partition(id).map(|partition| &partition.state);
+            if own != other || state != Some(&PartitionState::Copying) {
+                let problems = &mirror.problems;
+                return Some((
+                    Some(id),
+                    format!("the mirror is {state:?} at {own} of {other}: {problems:?}"),
+                ));
+            }
+            input_end = own.0;
+        }
+        (0..TRANSACTORS).find_map(|number| {
+            let [own, other] = [self.own, self.other].map(|oracle| oracle.transactions.position(number));
+            (other > 0 && own != other.min(input_end))
+                .then(|| (None, format!("the group of transactor {number} is at {own} instead of {other}")))
+        })
+    }
+
+    /// Checks that the logs of idle clusters are equal.
+    pub(super) fn check_at_rest(self) -> Checked {
+        self.own.mirrored_partitions().into_iter().try_for_each(|id| self.check_equal(id))
+    }
+}
