@@ -68,9 +68,8 @@ class Site(Broker):
     def has_topic(self, topic: str) -> bool:
         return any(row["name"] == topic for row in json.loads(self.ctl("topic list")))
 
-    def offsets(self, topic: str = TOPIC) -> int:
-        """The sum of the log end offsets."""
-        return sum(row["log_end_offset"] or 0 for row in json.loads(self.ctl(f"topic describe {topic}"))["partitions"])
+    def end_offsets(self, topic: str = TOPIC) -> list[int]:
+        return [row["log_end_offset"] or 0 for row in json.loads(self.ctl(f"topic describe {topic}"))["partitions"]]
 
     def mirror(self) -> Any:
         return json.loads(self.ctl(f"mirror describe {MIRROR}"))
@@ -96,10 +95,10 @@ class Copy:
     processes: list[subprocess.Popen[Any]]
 
     def offsets(self) -> int:
-        return self.target.offsets(self.topic)
+        return sum(self.target.end_offsets(self.topic))
 
     def wait_until_complete(self) -> None:
-        end = self.source.offsets()
+        end = sum(self.source.end_offsets())
         wait_until(lambda: self.offsets() >= end, f"{end} offsets in the target's topic {self.topic}")
 
 

@@ -4,6 +4,7 @@ import argparse
 import contextlib
 import functools
 import json
+import math
 import statistics
 import time
 from collections.abc import Callable
@@ -37,14 +38,13 @@ def load(rate: int) -> list[str]:
     return ["--rate", str(rate), "--size", str(RECORD_BYTES), "--idempotent"]
 
 
-def produce(site: Site, rate: int, seconds: float) -> Any:
-    return site.bench("produce", *load(rate), "--warmup", "0s", "--duration", f"{round(1000 * seconds)}ms")
+def produce(site: Site, rate: int, seconds: int) -> Any:
+    return site.bench("produce", *load(rate), "--warmup", "0s", "--duration", f"{seconds}s")
 
 
-def warm_up(copy: Copy, seconds: float) -> None:
+def warm_up(source: Site, seconds: int) -> None:
     """Gives the JVM enough records to compile its hot paths."""
-    produce(copy.source, 5 * STEADY_RATE, seconds / 2)
-    copy.wait_until_complete()
+    produce(source, 5 * STEADY_RATE, math.ceil(seconds / 2))
 
 
 def measure_lag(copy: Copy, figures: Any, name: str, seconds: int) -> None:
@@ -59,7 +59,8 @@ def measure_lag(copy: Copy, figures: Any, name: str, seconds: int) -> None:
 def lag(machine: Machine, figures: Any, options: argparse.Namespace) -> None:
     for name, copier in copiers(options).items():
         with sites(machine, PARTITIONS) as pair, copier(*pair) as copy:
-            warm_up(copy, options.mirror_seconds)
+            warm_up(copy.source, options.mirror_seconds)
+            copy.wait_until_complete()
             measure_lag(copy, figures, f"{name}, lag at 20 MB/s on loopback", options.mirror_seconds)
 
 
@@ -67,14 +68,14 @@ def distant_lag(machine: Machine, figures: Any, options: argparse.Namespace) -> 
     for name, copier in copiers(options).items():
         with long_link(machine, ROUND_TRIP_MS) as hosts, sites(machine, PARTITIONS, hosts) as pair, copier(*pair) as copy:
             # A full warm-up would take MirrorMaker 2 minutes here.
-            produce(copy.source, 100, 0.2)
+            produce(copy.source, 20, 1)
             copy.wait_until_complete()
             measure_lag(copy, figures, f"{name}, lag at 20 MB/s and a {ROUND_TRIP_MS} ms round trip", options.mirror_seconds)
 
 
 def catch_up_rate(copy: Copy, seconds: int) -> float:
     """Bytes per second until the copy is complete or the time is over, without the first third, in which TCP's window grows."""
-    end = copy.source.offsets()
+    end = sum(copy.source.end_offsets())
     wait_until(copy.offsets, "the first copied record")
     samples = [(time.monotonic(), copy.offsets())]
     while samples[-1][1] < end and samples[-1][0] < samples[0][0] + seconds:
@@ -90,7 +91,7 @@ def catch_up(machine: Machine, figures: Any, options: argparse.Namespace) -> Non
     runs.append((f"{OURS} with a tcp_wmem of {LARGE_SEND_BUFFER_BYTES >> 20} MiB", available[OURS], LARGE_SEND_BUFFER_BYTES))
     for name, copier, send_buffer_bytes in runs:
         with long_link(machine, ROUND_TRIP_MS, send_buffer_bytes) as hosts, sites(machine, 1, hosts) as (source, target):
-            produce(source, 200_000, options.mirror_seconds / 2)
+            produce(source, 200_000, math.ceil(options.mirror_seconds / 2))
             with copier(source, target) as copy:
                 figures.add(f"{name}, catch-up of one partition at a {ROUND_TRIP_MS} ms round trip", catch_up_rate(copy, options.mirror_seconds) / MB, "MB/s")
 
@@ -108,12 +109,13 @@ def cpu_per_gb(source: Site, copy: Copy | None, seconds: int) -> list[float]:
 def cpu(machine: Machine, figures: Any, options: argparse.Namespace) -> None:
     seconds, costs = options.mirror_seconds, {}
     with sites(machine, PARTITIONS, measures_source=True) as (source, _):
-        produce(source, 5 * STEADY_RATE, seconds / 2)
+        warm_up(source, seconds)
         [baseline] = cpu_per_gb(source, None, seconds)
     figures.add("produce without a mirror, CPU time at 20 MB/s", baseline, "s/GB")
     for name, copier in copiers(options).items():
         with sites(machine, PARTITIONS) as pair, copier(*pair) as copy:
-            warm_up(copy, seconds)
+            warm_up(copy.source, seconds)
+            copy.wait_until_complete()
             of_source, *of_target = cpu_per_gb(copy.source, copy, seconds)
         costs[name] = sum(of_target)
         figures.add(f"{name}, CPU time at 20 MB/s: source, including produce", of_source, "s/GB")
@@ -166,18 +168,18 @@ def cuts(machine: Machine, figures: Any, options: argparse.Namespace) -> None:
     figures.add("source transactions with cuts, relative to none", statistics.median(cut / plain for cut, plain in zip(rates["with"], rates["without"])), "")
 
 
-def write_to_all(site: Site, partitions: int) -> None:
-    """Writes at least one record to each partition, and fails if any is rejected."""
-    result = produce(site, 4 * partitions, 0.5)
-    if result["errors"]:
-        raise RuntimeError(f"the topic is not writable: {result['errors']}")
+def write_to_all(site: Site) -> None:
+    before = site.end_offsets()
+    errors = produce(site, 2 * len(before), 1)["errors"]
+    if unchanged := sum(old == new for old, new in zip(before, site.end_offsets())):
+        raise RuntimeError(f"{unchanged} partitions accepted no record: {errors}")
 
 
 def failover(machine: Machine, figures: Any, options: argparse.Namespace) -> None:
     """The duration of the command, which polls every 100 ms."""
     for command in ("failover", "failover --consistent"):
         with sites(machine, SWITCHED_PARTITIONS) as (source, target):
-            write_to_all(source, SWITCHED_PARTITIONS)
+            write_to_all(source)
             written_ms = now_ms()
             start_mirror(source, target).wait_until_complete()
             wait_for_cut(target, written_ms)
@@ -185,7 +187,7 @@ def failover(machine: Machine, figures: Any, options: argparse.Namespace) -> Non
             began = time.monotonic()
             target.ctl(f"mirror {command} {MIRROR}")
             figures.add(f"{command} of {SWITCHED_PARTITIONS:,} partitions", time.monotonic() - began, "s")
-            write_to_all(target, SWITCHED_PARTITIONS)
+            write_to_all(target)
 
 
 def promote(machine: Machine, figures: Any, options: argparse.Namespace) -> None:
@@ -200,7 +202,7 @@ def promote(machine: Machine, figures: Any, options: argparse.Namespace) -> None
         accepted, copied = ([json.loads(line)["timestamp"] for line in site.ctl(f"consume {TOPIC}").splitlines()] for site in (source, target))
         if len(copied) != len(accepted):
             raise RuntimeError(f"the source has {len(accepted)} records, but the promoted target has {len(copied)}")
-        write_to_all(target, SWITCHED_PARTITIONS)
+        write_to_all(target)
     figures.add(f"promote of {SWITCHED_PARTITIONS:,} partitions", (ended_ms - began_ms) / 1000, "s")
     figures.add(f"promote of {SWITCHED_PARTITIONS:,} partitions: write pause", (ended_ms - max(accepted)) / 1000, "s")
 
@@ -229,15 +231,15 @@ def idle(machine: Machine, figures: Any, options: argparse.Namespace) -> None:
 
 def failback(machine: Machine, figures: Any, options: argparse.Namespace) -> None:
     """The clusters share ten times as many records as are new, and the former source has some that were never copied."""
-    seconds = options.mirror_seconds / 10
+    new_records = 2000 * options.mirror_seconds
     with sites(machine, PARTITIONS) as (former, current):
-        produce(former, 5 * STEADY_RATE, 2 * seconds)
+        produce(former, 5 * new_records, 2)
         start_mirror(former, current).wait_until_complete()
         current.ctl(f"mirror pause {MIRROR}")
-        produce(former, STEADY_RATE, seconds / 2)
+        produce(former, new_records // 10, 1)
         with former.suspended():
             current.ctl(f"mirror failover {MIRROR}")
-        new = produce(current, STEADY_RATE, seconds)
+        new = produce(current, new_records, 1)
         began = time.monotonic()
         former.ctl(f"mirror failback {MIRROR} --from {current.bootstrap}")
         Copy(current, former, TOPIC, []).wait_until_complete()

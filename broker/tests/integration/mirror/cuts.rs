@@ -25,7 +25,7 @@ fn take_cut(client: &mut Client) -> Cut {
 fn offset_of(broker: &RunningBroker, group: &str) -> Option<i64> {
     let text = try_brokerctl(broker, &format!("--json group describe {group}"), "").ok()?;
     let row = &serde_json::from_str::<Value>(&text).ok()?["partitions"][0];
-    row["committed"].as_i64().or(row["start_offset"].as_i64())
+    row["committed"].as_i64().or(row["share_start_offset"].as_i64())
 }
 
 fn reset(broker: &RunningBroker, group: &str, offset: i64) {

@@ -70,7 +70,7 @@ fn assert_transaction_is_saved(east: &RunningBroker, west: &RunningBroker) {
     fail_back(east, west);
     await_copied(east, west, "t");
     assert_eq!(saved(east)[..3], ["first half 2 committed", "second half 3 committed", "aborted 5 aborted"]);
-    assert_eq!(run(east, "consume t"), "common\nwest\n");
+    assert_eq!(run(east, "consume t --isolation read_committed"), "common\nwest\n");
 }
 
 #[test]
@@ -88,7 +88,7 @@ fn an_uploaded_transaction_gets_the_outcome_of_the_new_history() {
     let bucket = tempfile::tempdir().expect("a directory");
     let url = format!("remote_url=file://{}", bucket.path().display());
     let east = Site::start(&[&url, "log_retention_check_interval_ms=100"]);
-    run(&east, "topic create t --config remote.storage.enable=true");
+    run(&east, "topic create t --config remote.storage.enable=true --config retention.ms=-1");
     let west = fork_within_a_transaction(&east);
     // A new session of the producer aborts its open transaction.
     Producer::init(&mut Client::new(&east), Protocol::Old);

@@ -93,7 +93,7 @@ fn a_mirror_uses_tls_and_scram_and_reads_its_file_again_after_an_error() {
     brokerctl(&source, "produce t", &numbers(1..=1000));
     assert_rejected(&target, &format!("--from {from}"), "set security.protocol to SSL or SASL_SSL");
     write_config("other-ca.pem", ADMIN_PASSWORD);
-    let options = format!("--from {from} --client-config source");
+    let options = format!("--from {from} --client-config source --no-access");
     assert_rejected(&target, &options, "not signed by a trusted CA");
     write_config("source-ca.pem", ADMIN_PASSWORD);
     assert_rejected(&target, &format!("--from {} --client-config source", source.kafka), "TLS");

@@ -23,7 +23,9 @@ fn await_pass(target: &RunningBroker, source: &RunningBroker, topic: &str) {
 }
 
 fn register(broker: &RunningBroker, subject: &str, kind: &str) -> Result<String, (u8, String)> {
-    try_brokerctl(broker, &format!("schema register {subject} - --type avro"), &format!("\"{kind}\""))
+    let file = tempfile::NamedTempFile::new().expect("created");
+    fs::write(file.path(), format!("\"{kind}\"")).expect("written");
+    try_brokerctl(broker, &format!("schema register {subject} {} --type avro", file.path().display()), "")
 }
 
 fn schema_id(broker: &RunningBroker, subject: &str) -> Option<i64> {

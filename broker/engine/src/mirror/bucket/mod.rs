@@ -224,7 +224,7 @@ impl Source for BucketSource {
     }
 
     fn acls(&self) -> SourceFuture<'_, Option<Vec<AclBinding>>> {
-        self.read_point(false, |point| Some(point.image.security().acls.iter().cloned().collect()))
+        self.read_point(false, Point::acls)
     }
 
     fn quotas(&self) -> SourceFuture<'_, BTreeMap<(QuotaEntity, QuotaKey), f64>> {

@@ -3,7 +3,9 @@
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
+use broker_config::authorizer::RecordedSettings;
 use bytes::Bytes;
+use coord::security::AclBinding;
 use coord::config::resolve::effective_value;
 use coord::config::{ConfigResourceType, ConfigSource, TOPIC_CONFIGS, TopicDefaults};
 use coord::metadata::MetadataImage;
@@ -19,6 +21,9 @@ use storage::{Offset, ProducerId, TopicIdPartition};
 use crate::mirror::cuts::partition_ids;
 use crate::mirror::source::{SourceConfig, SourceRange};
 use crate::remote::backup::points;
+
+/// The id of the security protocol.
+const PLAINTEXT: i16 = 0;
 
 pub(super) struct Point {
     pub bucket: Rc<dyn Bucket>,
@@ -87,6 +92,17 @@ impl Point {
             SourceConfig { name: definition.name.to_owned(), value: Some(value), is_override, is_default }
         });
         Ok(configs.collect())
+    }
+
+    /// `None` if nothing indicates an authorizer. A broker that has not recorded its settings is judged by its
+    /// listeners.
+    pub(super) fn acls(&self) -> Option<Vec<AclBinding>> {
+        let acls: Vec<_> = self.image.security().acls.iter().cloned().collect();
+        let has_authorizer = self.image.brokers().any(|broker| match RecordedSettings::read(&self.image, broker.id) {
+            Some(recorded) => recorded.settings.is_enabled,
+            None => broker.endpoints.iter().any(|endpoint| endpoint.security_protocol != PLAINTEXT),
+        });
+        (has_authorizer || !acls.is_empty()).then_some(acls)
     }
 
     pub(super) fn cut(&self, groups: Vec<GroupOffsets>) -> Cut {
