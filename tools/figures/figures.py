@@ -355,7 +355,7 @@ def main():
     parser.add_argument("--tail-fill-seconds", type=int, help="seconds spent producing the data for the catch-up read [default: 10, more on a disk with slow writes]")
     parser.add_argument("--queue-seconds", type=int, default=15, help="duration of each measurement of the queues section; it also scales the backlogs and the warm-up [default: 15]")
     parser.add_argument("--mirror-only", default=",".join(MEASUREMENTS), help="comma-separated measurements of the mirroring section [default: %(default)s]")
-    parser.add_argument("--mirror-seconds", type=int, default=10, help="duration of each measurement of the mirroring section; it also scales the backlogs and the warm-up [default: 10]")
+    parser.add_argument("--mirror-seconds", type=int, default=5, help="duration of each measurement of the mirroring section; it also scales the backlogs and the warm-up [default: 5]")
     parser.add_argument("--json", help="also write all values to this JSON file")
     parser.add_argument("--svg", metavar="FILE", help="draw the medians of the curve section in this SVG file")
     options = parser.parse_args()

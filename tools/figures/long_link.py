@@ -5,6 +5,7 @@ import ctypes
 import os
 import socket
 import subprocess
+import threading
 import time
 from collections.abc import Iterator
 from dataclasses import dataclass
@@ -68,6 +69,31 @@ def connect_ms(client: Host, server: Host) -> float:
         began = time.monotonic()
         socket.create_connection(listener.getsockname(), timeout=10).close()
         return 1000 * (time.monotonic() - began)
+
+
+def tcp_bytes_per_second(sender: Host, receiver: Host) -> float:
+    """The limit of one connection, once its window has grown."""
+    buffer = bytearray(1 << 20)
+
+    def send() -> None:
+        with contextlib.suppress(ConnectionError), listener.accept()[0] as connection:
+            while True:
+                connection.sendall(buffer)
+
+    def receive(seconds: int) -> float:
+        began, received = time.monotonic(), 0
+        while time.monotonic() < began + seconds:
+            received += connection.recv_into(buffer)
+        return received / (time.monotonic() - began)
+
+    with sender.entered(), socket.create_server((sender.address, 0)) as listener:
+        thread = threading.Thread(target=send, daemon=True)
+        thread.start()
+        with receiver.entered(), socket.create_connection(listener.getsockname(), timeout=10) as connection:
+            receive(2)
+            rate = receive(2)
+        thread.join()
+    return rate
 
 
 @contextlib.contextmanager

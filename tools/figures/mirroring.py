@@ -11,7 +11,7 @@ from collections.abc import Callable
 from typing import Any
 
 from copiers import MIRROR, POLL_SECONDS, TOPIC, Copy, Site, cpu_seconds, mirror_maker, sites, start_mirror, wait_until
-from long_link import long_link
+from long_link import long_link, tcp_bytes_per_second
 from machine import Machine
 
 MB, GB = 1e6, 1e9
@@ -19,8 +19,8 @@ RECORD_BYTES = 1000
 STEADY_RATE = 20_000
 PARTITIONS, SWITCHED_PARTITIONS, IDLE_PARTITIONS = 8, 1000, 10_000
 ROUND_TRIP_MS = 100
-# Linux' default of 4 MiB limits any TCP connection to 40 MB/s at this round trip.
-LARGE_SEND_BUFFER_BYTES = 32 << 20
+# By name, the maximum send buffer. Linux's default of 4 MiB limits any TCP connection to about 30 MB/s at this round trip.
+LINKS = {f"{ROUND_TRIP_MS} ms round trip": None, f"{ROUND_TRIP_MS} ms round trip, tcp_wmem of 32 MiB": 32 << 20}
 CUT_INTERVAL_SECONDS = 5
 OURS, THEIRS = "mirror", "MirrorMaker 2"
 
@@ -64,13 +64,19 @@ def lag(machine: Machine, figures: Any, options: argparse.Namespace) -> None:
             measure_lag(copy, figures, f"{name}, lag at 20 MB/s on loopback", options.mirror_seconds)
 
 
+def distant_copiers(options: argparse.Namespace, send_buffer_bytes: int | None) -> dict[str, Copier]:
+    """MirrorMaker 2 gains nothing from a larger send buffer, because it sets a receive buffer of 64 KiB."""
+    return {name: copier for name, copier in copiers(options).items() if name == OURS or send_buffer_bytes is None}
+
+
 def distant_lag(machine: Machine, figures: Any, options: argparse.Namespace) -> None:
-    for name, copier in copiers(options).items():
-        with long_link(machine, ROUND_TRIP_MS) as hosts, sites(machine, PARTITIONS, hosts) as pair, copier(*pair) as copy:
-            # A full warm-up would take MirrorMaker 2 minutes here.
-            produce(copy.source, 20, 1)
-            copy.wait_until_complete()
-            measure_lag(copy, figures, f"{name}, lag at 20 MB/s and a {ROUND_TRIP_MS} ms round trip", options.mirror_seconds)
+    for link, send_buffer_bytes in LINKS.items():
+        for name, copier in distant_copiers(options, send_buffer_bytes).items():
+            with long_link(machine, ROUND_TRIP_MS, send_buffer_bytes) as hosts, sites(machine, PARTITIONS, hosts) as pair, copier(*pair) as copy:
+                # A full warm-up would take MirrorMaker 2 minutes here.
+                produce(copy.source, 20, 1)
+                copy.wait_until_complete()
+                measure_lag(copy, figures, f"{name}, lag at 20 MB/s, {link}", options.mirror_seconds)
 
 
 def catch_up_rate(copy: Copy, seconds: int) -> float:
@@ -86,14 +92,14 @@ def catch_up_rate(copy: Copy, seconds: int) -> float:
 
 
 def catch_up(machine: Machine, figures: Any, options: argparse.Namespace) -> None:
-    available = copiers(options)
-    runs: list[tuple[str, Copier, int | None]] = [(name, copier, None) for name, copier in available.items()]
-    runs.append((f"{OURS} with a tcp_wmem of {LARGE_SEND_BUFFER_BYTES >> 20} MiB", available[OURS], LARGE_SEND_BUFFER_BYTES))
-    for name, copier, send_buffer_bytes in runs:
-        with long_link(machine, ROUND_TRIP_MS, send_buffer_bytes) as hosts, sites(machine, 1, hosts) as (source, target):
-            produce(source, 200_000, math.ceil(options.mirror_seconds / 2))
-            with copier(source, target) as copy:
-                figures.add(f"{name}, catch-up of one partition at a {ROUND_TRIP_MS} ms round trip", catch_up_rate(copy, options.mirror_seconds) / MB, "MB/s")
+    for link, send_buffer_bytes in LINKS.items():
+        with long_link(machine, ROUND_TRIP_MS, send_buffer_bytes) as hosts:
+            figures.add(f"limits: one TCP connection, {link}", tcp_bytes_per_second(*hosts) / MB, "MB/s")
+            for name, copier in distant_copiers(options, send_buffer_bytes).items():
+                with sites(machine, 1, hosts) as (source, target):
+                    produce(source, 200_000, math.ceil(options.mirror_seconds / 2))
+                    with copier(source, target) as copy:
+                        figures.add(f"{name}, catch-up of one partition, {link}", catch_up_rate(copy, options.mirror_seconds) / MB, "MB/s")
 
 
 def cpu_per_gb(source: Site, copy: Copy | None, seconds: int) -> list[float]:
@@ -158,7 +164,7 @@ def cuts(machine: Machine, figures: Any, options: argparse.Namespace) -> None:
 
         results: dict[str, list[Any]] = {"without": [], "with": []}
         # The order alternates, because the disk's latency drifts.
-        for pair in range(max(1, options.mirror_seconds // 2)):
+        for pair in range(math.ceil(options.mirror_seconds / 2)):
             for name in list(results)[:: -1 if pair % 2 else 1]:
                 results[name].append(run_with_a_cut() if name == "with" else source.bench("produce", *transactions))
     rates = {name: [run["transactions"]["per_second"] for run in runs] for name, runs in results.items()}
@@ -194,6 +200,7 @@ def promote(machine: Machine, figures: Any, options: argparse.Namespace) -> None
     """The pause lasts from the last record that the source accepts until the command returns."""
     with sites(machine, SWITCHED_PARTITIONS) as (source, target):
         copy = start_mirror(source, target)
+        # The producer ends with POLICY_VIOLATION, and prints that.
         with source.producing(*load(1000)):
             wait_until(lambda: copy.offsets() > 2 * SWITCHED_PARTITIONS, "records in all partitions")
             began_ms = now_ms()
