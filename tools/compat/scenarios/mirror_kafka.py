@@ -56,8 +56,8 @@ def difference(source: list[Record], copy: list[Record]) -> str:
 class Scenario:
     def __init__(self) -> None:
         self.report = Report("mirror-kafka")
-        self.broker = Broker("--set", "low_space_bytes=1MiB", "--set", f"mirror_config_dir={os.environ['SECURITY_FOLDER']}",
-                             "--set", "group_initial_rebalance_delay_ms=0")
+        settings = [f"mirror_config_dir={os.environ['SECURITY_FOLDER']}", "low_space_bytes=1MiB", "zookeeper_listen=off", "group_initial_rebalance_delay_ms=0"]
+        self.broker = Broker(*(f"--set={setting}" for setting in settings))
         self.kafka = Kafka()
         self.workload = Workload()
         self.members = [Member(group) for group in GROUPS]
@@ -176,6 +176,7 @@ class Scenario:
                 for record in read(target, f"{name}.diverged")
             ]
             self.report.check(saved == before[name][3:], f"{name}.diverged has exactly the lost records, with their offsets: {values(saved)}")
+        self.report.check("retries its resync" not in self.broker.last_words(1000), "no resync reports a failed attempt")
         # `move` has lost nothing, so this also shows that the restarts have not made it diverge.
         self.await_healthy()
 
@@ -189,6 +190,7 @@ class Scenario:
         self.await_problem("live", "source_topic_gone", "recreated")
         self.check_unhealthy("live", "source_topic_gone", "recreated", "copy is kept")
         self.report.check(read(target, "live") == before, "the copy of a recreated topic is unchanged")
+        # `late_write` checks the result, which takes until the mirror's next survey of the topics.
         delete_topic(target, "live")
 
     def promote(self) -> None:
@@ -205,7 +207,7 @@ class Scenario:
         self.brokerctl("mirror", "resume", "move")
         self.await_mirror("move", "the promotion is canceled", lambda: self.describe("move")["state"] == "mirroring")
 
-        # The groups stop first, so that their offsets differ from the log ends.
+        # The last rounds leave the groups' offsets behind the log ends.
         for member in self.members:
             member.stop()
         load.stop()

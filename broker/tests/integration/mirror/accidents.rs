@@ -8,8 +8,12 @@ use crate::harness::brokerctl::{json, numbers};
 /// Waits for a problem of the mirror, and asserts that it fails the health check.
 #[track_caller]
 fn await_unhealthy(broker: &RunningBroker, kind: &str) -> String {
-    let message = await_problem(broker, kind);
-    assert_has(&error_of(broker, "cluster --check"), &[&message]);
+    let mut message = String::new();
+    // The message may still gain details.
+    wait_until(|| {
+        message = await_problem(broker, kind);
+        error_of(broker, "cluster --check").contains(&message)
+    });
     message
 }
 

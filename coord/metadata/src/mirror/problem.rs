@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use storage::{wire_enum, wire_struct};
 
-use super::{Mirror, PartitionState};
+use super::{Mirror, MirrorStatus, PartitionState, Phase, SourceLocation, Switch};
 use crate::MetadataImage;
 
 /// Bounds the problems in the metadata.
@@ -83,6 +83,19 @@ impl ProblemKind {
             ProblemKind::RecordsMissed => "records_missed",
             ProblemKind::Notice => "notice",
         }
+    }
+}
+
+impl MirrorStatus {
+    /// The problem of a failover until the source has responded.
+    pub fn unconfirmed_source(&self, name: &str) -> Option<Problem> {
+        let is_failover = matches!(self.phase, Phase::Stopped(Switch::Failover | Switch::ConsistentFailover));
+        (is_failover && matches!(self.definition.source, SourceLocation::Cluster(..))).then(|| {
+            let message = format!(
+                "The former source may still accept producers, because it has not been fenced. If it is gone for good, run 'brokerctl mirror delete {name}'."
+            );
+            Problem::new(ProblemKind::BothWritable, "", message)
+        })
     }
 }
 

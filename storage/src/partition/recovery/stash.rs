@@ -164,9 +164,12 @@ impl<D: Disk> LogInner<D> {
     async fn remove_stash(&self) -> Result<(), StorageError> {
         self.state.borrow_mut().set_stash(None);
         let (disk, directory) = (&self.shared.disk, self.directory());
-        let names = disk
-            .list(&directory)
-            .await?
+        let entries = match disk.list(&directory).await {
+            // A log has no directory until its first flush.
+            Err(error) if error.is_not_found() => return Ok(()),
+            entries => entries?,
+        };
+        let names = entries
             .into_iter()
             .map(|entry| entry.name)
             .filter(|name| is_stash_file(name));

@@ -318,7 +318,10 @@ impl Oracle {
             let decoded = GroupRecord::decode(record.key.unwrap_or_default(), record.value);
             let Ok(GroupRecord::OffsetCommit(key, Some(value))) = decoded else { continue };
             let key = (key.group.to_string(), key.topic.to_string(), key.partition);
-            if !view.is_transactional() && !model.local_commits.contains(&(key.0.clone(), value.offset)) {
+            if view.is_transactional() {
+                // A coordinator that loads it writes it again, to add the topic id.
+                model.local_commits.insert((key.0.clone(), value.offset));
+            } else if !model.local_commits.contains(&(key.0.clone(), value.offset)) {
                 model.observations.push(Observation::OffsetCopied(key.clone(), value.offset));
             }
             let max = model.max_offsets.entry(key).or_default();

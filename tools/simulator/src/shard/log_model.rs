@@ -103,13 +103,14 @@ impl LogModel {
         // The model omits batches below the log start offset, which may have advanced during the read.
         let start = self.appended.start();
         let batches = &batches[batches.partition_point(|batch| batch.span.end_offset <= start)..];
+        // A read may skip the placeholders with which a mirror fills gaps.
+        let has_content = |batch: &&StoredBatch| !batch.view().is_placeholder();
         let expected = self.appended.batches_from(batches.first()?.span.base_offset);
-        let matches = batches.len() <= expected.len() && *batches == expected[..batches.len()];
-        let spans = |batches: &[StoredBatch]| batches.iter().map(|batch| batch.span).collect::<Vec<_>>();
-        (!matches).then(|| {
-            let expected = spans(&expected[..expected.len().min(batches.len())]);
-            format!("a read at {from} returns {:?} instead of {expected:?}", spans(batches))
-        })
+        let batches: Vec<_> = batches.iter().filter(has_content).collect();
+        let expected: Vec<_> = expected.iter().filter(has_content).take(batches.len()).collect();
+        let spans = |batches: &[&StoredBatch]| batches.iter().map(|batch| batch.span).collect::<Vec<_>>();
+        (batches != expected)
+            .then(|| format!("a read at {from} returns {:?} instead of {:?}", spans(&batches), spans(&expected)))
     }
 
     /// Replaces a prefix of the log with its compacted form.

@@ -21,8 +21,6 @@ use crate::mirror::{MirrorHost, steps};
 
 /// How long a failure that a leader change can cause must last before it is reported.
 const GRACE_TICKS: u32 = 3;
-/// After this long, every check has had a result, and the problems of an earlier task are dropped.
-const INHERITANCE_TICKS: u32 = 30;
 
 /// Each check replaces its own earlier problems.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -85,13 +83,12 @@ impl<H: MirrorHost> Driver<H> {
     /// task stay until all of `checks` have a result, so that a new controller does not report false health.
     async fn publish(&self, checks: &[Check]) {
         let mut inherited = self.mirror().map_or(Vec::new(), |mirror| mirror.problems.clone());
-        let inherited_until_ms = self.after(INHERITANCE_TICKS);
         while self.host.metadata().is_active() {
             let (now_ms, mut problems) = (self.host.now_ms(), BTreeSet::new());
             {
                 let findings = self.findings.borrow();
                 let is_due = |check| findings.get(check).is_some_and(|(due_ms, _)| *due_ms <= now_ms);
-                if checks.iter().all(is_due) || now_ms > inherited_until_ms {
+                if checks.iter().all(is_due) {
                     inherited.clear();
                 }
                 let due = findings.values().filter(|(due_ms, _)| *due_ms <= now_ms);

@@ -103,10 +103,9 @@ impl<H: MirrorHost> Driver<H> {
             match outcome {
                 Ok(message) => self.report(Check::Switch, message.map(both_writable).into_iter().collect()),
                 Err(error) if needs_fence => {
-                    let message = format!(
-                        "The former source may still accept producers, because it cannot be fenced: {error}. If it is gone for good, run 'brokerctl mirror delete {name}'."
-                    );
-                    self.report(Check::Switch, vec![both_writable(message)]);
+                    let problem = self.status.unconfirmed_source(name).map(|problem| problem.message);
+                    let problem = problem.map(|message| both_writable(format!("{message} The last attempt: {error}")));
+                    self.report(Check::Switch, problem.into_iter().collect());
                 }
                 // The last result still applies.
                 Err(_) => self.report(Check::Switch, mirror.problems.clone()),

@@ -58,8 +58,11 @@ impl<'a> Edit<'a> {
     fn set_status(&mut self, status: MirrorStatus) {
         match self.mirror() {
             Some(mirror) if mirror.status == status => return,
-            Some(mirror) if mirror.status.phase != status.phase && !mirror.problems.is_empty() => {
-                self.push(MirrorChange::Problems(Vec::new()))
+            Some(mirror) if mirror.status.phase != status.phase => {
+                let problems = Vec::from_iter(status.unconfirmed_source(self.name));
+                if problems != mirror.problems {
+                    self.push(MirrorChange::Problems(problems));
+                }
             }
             _ => {}
         }

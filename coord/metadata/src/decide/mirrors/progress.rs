@@ -57,6 +57,7 @@ pub fn advance_mirror(
             edit.set_status(with_phase(Phase::Stopped(switch)))
         }
         (Progress::SourceSettled, Phase::Stopped(_)) => {
+            edit.push(MirrorChange::Problems(Vec::new()));
             edit.set_status(MirrorStatus { keeps_source: true, ..expected.clone() })
         }
         (Progress::Problems(problems), _) => edit.push(MirrorChange::Problems(problems)),

@@ -249,6 +249,10 @@ fn explain(error: ClientError, request: &AlterMirrorRequest<'_>) -> CtlError {
             cause: Box::new(error.into()),
             outcome: "the change may have been made, which 'brokerctl mirror list' shows",
         },
+        // The general hint for this code is about topic and broker configs.
+        ClientError::Rejected { code: ErrorCode::INVALID_CONFIG, action, message: Some(message) } => {
+            CtlError::Rejected(format!("{action}: {}", printable(&message)))
+        }
         _ if error.code() == Some(ErrorCode::RESOURCE_NOT_FOUND) => CtlError::NotFound(error.to_string()),
         _ => explain_unsupported(error),
     }
