@@ -83,9 +83,18 @@ impl<'a> Clusters<'a> {
         let is_allowed = match state {
             // A leader may accept writes until it learns of the failback, which then saves them.
             None | Some(PartitionState::Resyncing(_) | PartitionState::Truncating(_)) => true,
+            // So does a failover that interrupts the failback.
+            Some(_) if self.own.phase().and_then(Phase::switch) == Some(Switch::Failover) => true,
             Some(_) => is_marker && self.own.phase().and_then(Phase::switch).is_some(),
         };
-        ensure(is_allowed, *id, || format!("a copy commits {:?}, which the source has not", batch.span))?;
+        ensure(is_allowed, *id, || {
+            let source = self.other_history(*id).and_then(|source| batch_at(&source.committed, batch.span.base_offset));
+            let text = |batch: &StoredBatch| {
+                let view = batch.view();
+                format!("{:?} of producer {} with {} records", batch.span, view.producer_id(), view.record_count())
+            };
+            format!("a copy commits {}, but the source has {:?}", text(batch), source.map(text))
+        })?;
         let promoted =
             self.other.mirror().filter(|other| other.status.phase.switch() == Some(Switch::Promote));
         let has_taken_over_since = |generation| {
@@ -94,7 +103,7 @@ impl<'a> Clusters<'a> {
                     && own.status.phase.switch().is_some_and(|s| s != Switch::Canceled)
             })
         };
-        ensure(promoted.is_none_or(|other| has_taken_over_since(other.status.generation)), *id, || {
+        ensure(is_marker || promoted.is_none_or(|other| has_taken_over_since(other.status.generation)), *id, || {
             format!("{:?} is committed after the other cluster was promoted", batch.span)
         })
     }

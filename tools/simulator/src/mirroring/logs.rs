@@ -90,6 +90,8 @@ pub(super) fn difference(logs: [(&Oracle, TopicIdPartition); 2]) -> Option<Strin
     let [ours, theirs] = logs.map(|(oracle, id)| {
         let batches = oracle.history(id).into_iter().flat_map(|history| history.batches_from(start));
         let retained = (batches.filter(|batch| !is_compacted || oracle.transactions.is_visible(id, batch)))
+            // A transaction without records may be aborted in a source after its final cut.
+            .filter(|batch| !batch.view().is_control())
             .flat_map(records)
             .filter(|record| record.offset >= start);
         let mut retained: Vec<_> = retained.collect();

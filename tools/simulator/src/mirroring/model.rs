@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use coord::config::{MIRROR_ROLE, ROLE_COPY};
 use coord::coordinator::CoordinatorRecord;
 use coord::group::GroupRecord;
-use coord::metadata::MetadataRecord;
+use coord::metadata::{MetadataImage, MetadataRecord};
 use coord::metadata::mirror::{Mirror, MirrorChange, MirrorRecord, PartitionState, Phase, Truncation};
 use coord::mirror::DIVERGED_SUFFIX;
 use protocol::records::{EndTxnMarker, RecordIter};
@@ -127,6 +127,12 @@ impl Oracle {
     pub(crate) fn is_outdated(&self, id: TopicIdPartition, epoch: LeaderEpoch, content: &LogContent) -> bool {
         let mut rewinds = self.history(id).into_iter().flat_map(|history| &history.rewinds);
         rewinds.any(|rewind| epoch < rewind.epoch || rewind.is_pending_in(content))
+    }
+
+    /// Whether a log that was read in the state of `image` may have records that are discarded now.
+    pub(crate) fn is_rewound_since(&self, image: &MetadataImage, id: TopicIdPartition) -> bool {
+        let epoch = image.partition(id).map(|state| state.leader_epoch);
+        self.history(id).is_some_and(|history| history.rewinds.iter().any(|rewind| Some(rewind.epoch) > epoch))
     }
 
     /// Whether the replicas are discarding a suffix of the partition.

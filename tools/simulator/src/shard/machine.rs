@@ -309,13 +309,13 @@ impl Machine {
             Event::Read { id, request, from, truncations, result, aborted } => {
                 let model = self.models.get(&id).filter(|model| model.truncations == truncations);
                 let result = model.map_or(Err(protocol::ErrorCode::NOT_LEADER_OR_FOLLOWER), |_| result);
-                // Remote chunks may be compacted, so remote reads are checked only by the client.
+                // The model learns of compaction late, and never of that of chunks. The client checks those reads.
                 let is_local =
                     self.bucket.is_none() || self.log(id).is_some_and(|log| from >= log.local_start_offset());
                 let problem = result
                     .as_ref()
                     .ok()
-                    .filter(|_| is_local)
+                    .filter(|_| is_local && !self.log(id).is_some_and(|log| log.config().cleanup_compact))
                     .and_then(|batches| model?.read_mismatch(from, batches));
                 match problem {
                     Some(problem) => Event::Violation(Some(id), format!("{id}: {problem}")),

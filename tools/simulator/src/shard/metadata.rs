@@ -45,6 +45,10 @@ impl MetadataHost for Shard {
             Some(ROLE_FENCED) => WriteAccess::Fenced,
             _ => WriteAccess::Open,
         };
+        if config.access == WriteAccess::Copy {
+            // Limits the batches of `NAME.diverged` to the smallest segments and frames.
+            config.max_message_bytes = 1 << 10;
+        }
         if topic_configs.contains_key("remote.storage.enable") {
             super::remote::tiered_config(config)
         } else {

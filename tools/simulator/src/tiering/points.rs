@@ -107,6 +107,10 @@ impl World {
         {
             return None;
         }
+        // The same holds for an upload that a mirror's truncation has overtaken.
+        if self.partitions().any(|(id, _)| self.oracle.history(id).is_some_and(|it| !it.rewinds.is_empty())) {
+            return None;
+        }
         // The manifests of a failed clone keep their chunks for an hour.
         let mut catalogs =
             self.nodes.iter().flat_map(|node| node.machine.shard().remote().catalogs.partitions());
@@ -165,6 +169,9 @@ async fn check(oracle: &Oracle, store: BackupStore<'_>, id: RestorePointId) -> C
             let offsets =
                 saved.manifest.as_ref().map_or(saved.start, |manifest| manifest.log_start)..saved.end;
             let found = read(store, &sizes, id, saved, &mut checked).await?;
+            if oracle.is_rewound_since(&image, id) {
+                continue;
+            }
             compare(
                 oracle,
                 TopicIdPartition { topic_id: origin.id, ..id },

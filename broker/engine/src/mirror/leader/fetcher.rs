@@ -181,8 +181,8 @@ impl<H: MirrorHost> Fetcher<H> {
                 continue;
             }
             // A large fetch does not wait for long, so an idle source holds little memory.
-            let mut reserved = self.reserve(self.fetch_bytes(held.bytes));
-            let has_errors = fetched.iter().any(|data: &FetchedPartition| data.error != ErrorCode::NONE);
+            let mut reserved = self.reserve(self.fetch_bytes(&fetched));
+            let has_errors = fetched.iter().any(|data| data.error != ErrorCode::NONE);
             let is_brief = reserved.bytes > FETCH_BYTES_MIN || has_errors;
             let max_wait = (if is_brief { tick / 50 } else { tick / 2 }).min(until_retry.unwrap_or(tick));
             let mut request = SourceFetch { max_bytes: reserved.bytes, max_wait, ..SourceFetch::default() };
@@ -235,8 +235,17 @@ impl<H: MirrorHost> Fetcher<H> {
         }
     }
 
-    /// The size of the next fetch: it grows with the previous response, as far as memory and the rate allow.
-    fn fetch_bytes(&self, previous_bytes: usize) -> usize {
+    /// The size of the next fetch: as large as memory and the rate allow while the previous response leaves a
+    /// backlog, and otherwise a multiple of that response.
+    fn fetch_bytes(&self, previous: &[FetchedPartition]) -> usize {
+        let has_backlog = previous.iter().any(|data| {
+            let position = self.entries.get(&data.id).and_then(|entry| entry.position);
+            !data.records.is_empty() && position.is_some_and(|position| position < data.high_watermark)
+        });
+        let previous_bytes = match has_backlog {
+            true => FETCH_BYTES_MAX,
+            false => previous.iter().map(|data| data.records.len()).sum(),
+        };
         let (budget, used) = (self.host.fetch_budget(), self.host.mirrors().leader.fetch_bytes.get());
         let share = (budget.total_bytes() / BUDGET_DIVISOR) as usize;
         // The other half is for the response that is being appended.

@@ -127,7 +127,7 @@ impl<H: MirrorHost> Attempt<H> {
     }
 
     /// Plans the removal of the records from `end` on.
-    pub(super) async fn plan(&self, resync: Resync, end: Offset) -> Result<Plan, ResyncError> {
+    pub(super) async fn plan(&self, resync: Resync, mut end: Offset) -> Result<Plan, ResyncError> {
         let (log, leader_epoch) = (&self.log, self.leader_epoch);
         let restart = |end| {
             let truncation = Truncation { end, restarts: true, stable_end: end, leader_epoch };
@@ -139,25 +139,24 @@ impl<H: MirrorHost> Attempt<H> {
         } else if end <= log_start {
             return restart(end);
         }
-        let open = self.open_transactions(log_start..end).await?;
-        let stable_end = open.values().copied().fold(end, Offset::min);
-        // A chunk stores the outcomes of its transactions, so open ones must continue in the local log.
-        let is_evicted =
-            stable_end < end && stable_end < log.local_start_offset() && log.is_remote(stable_end);
-        let is_compacted = log.clean_end() > stable_end;
-        if (is_evicted || is_compacted) && !has_source {
-            return Err(ResyncError::Blocked(format!(
-                "records after the cut have already affected compaction or tiering, so the log cannot return to offset {end}. To fail over with all copied records, run 'brokerctl mirror failover {}' without --consistent.",
-                self.mirror
-            )));
-        } else if has_source && log.may_be_compacted_beyond(stable_end) {
-            return restart(Offset::ZERO);
+        loop {
+            let open = self.open_transactions(log_start..end).await?;
+            let stable_end = open.values().copied().fold(end, Offset::min);
+            // A chunk stores the outcomes of its transactions, so open ones must continue in the local log.
+            let is_evicted = stable_end < end && stable_end < log.local_start_offset() && log.is_remote(stable_end);
+            if (is_evicted || log.clean_end() > stable_end) && !has_source {
+                return Err(ResyncError::Blocked(format!(
+                    "records after the cut have already affected compaction or tiering, so the log cannot return to offset {end}. To fail over with all copied records, run 'brokerctl mirror failover {}' without --consistent.",
+                    self.mirror
+                )));
+            } else if has_source && log.may_be_compacted_beyond(stable_end) || is_evicted && stable_end <= log_start {
+                return restart(Offset::ZERO);
+            } else if !is_evicted {
+                return Ok(Plan { truncation: Truncation { end, restarts: false, stable_end, leader_epoch }, open });
+            }
+            // Other transactions may be open there.
+            end = stable_end;
         }
-        let (end, open) = match is_evicted {
-            true => (stable_end, self.open_transactions(log_start..stable_end).await?),
-            false => (end, open),
-        };
-        Ok(Plan { truncation: Truncation { end, restarts: false, stable_end, leader_epoch }, open })
     }
 
     /// The transactions that are open at the end of `kept`. Each is still open or continues in the suffix.
