@@ -37,6 +37,14 @@ impl CompactionModel {
         }
     }
 
+    /// Forgets the batches from `end` on. A transaction that was aborted there stays removable, because the new
+    /// history cannot commit it.
+    pub(crate) fn rewind(&mut self, kept: &[StoredBatch], end: Offset) {
+        let aborted = self.aborted.range(..end).copied().collect();
+        *self = CompactionModel { aborted, ..CompactionModel::default() };
+        kept.iter().for_each(|batch| self.on_committed(batch));
+    }
+
     fn index_keys(&mut self, batch: &StoredBatch) {
         let view = batch.view();
         for record in RecordIter::new(&view, view.payload()).flatten() {

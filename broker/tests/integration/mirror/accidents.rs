@@ -137,7 +137,8 @@ fn a_cluster_cannot_mirror_itself() {
 fn a_standby_that_is_restored_from_a_backup_is_paused_until_it_is_resumed() {
     let bucket = tempfile::tempdir().expect("a directory");
     let url = format!("file://{}", bucket.path().display());
-    let settings = [&format!("remote_url={url}"), "restore_point_interval_ms=200", "remote_tier_all_topics=true"];
+    let settings =
+        [&format!("remote_url={url}"), "restore_point_interval_ms=200", "remote_tier_all_topics=true"];
     let (source, mut standby) = (Site::start(&[]), Site::start(&settings));
     run(&source, "topic create t");
     brokerctl(&source, "produce t", &numbers(1..=3));

@@ -88,10 +88,17 @@ impl<'a> Clusters<'a> {
             Some(_) => is_marker && self.own.phase().and_then(Phase::switch).is_some(),
         };
         ensure(is_allowed, *id, || {
-            let source = self.other_history(*id).and_then(|source| batch_at(&source.committed, batch.span.base_offset));
+            let source = self
+                .other_history(*id)
+                .and_then(|source| batch_at(&source.committed, batch.span.base_offset));
             let text = |batch: &StoredBatch| {
                 let view = batch.view();
-                format!("{:?} of producer {} with {} records", batch.span, view.producer_id(), view.record_count())
+                format!(
+                    "{:?} of producer {} with {} records",
+                    batch.span,
+                    view.producer_id(),
+                    view.record_count()
+                )
             };
             format!("a copy commits {}, but the source has {:?}", text(batch), source.map(text))
         })?;
@@ -103,9 +110,11 @@ impl<'a> Clusters<'a> {
                     && own.status.phase.switch().is_some_and(|s| s != Switch::Canceled)
             })
         };
-        ensure(is_marker || promoted.is_none_or(|other| has_taken_over_since(other.status.generation)), *id, || {
-            format!("{:?} is committed after the other cluster was promoted", batch.span)
-        })
+        ensure(
+            is_marker || promoted.is_none_or(|other| has_taken_over_since(other.status.generation)),
+            *id,
+            || format!("{:?} is committed after the other cluster was promoted", batch.span),
+        )
     }
 
     /// Checks a group offset that the mirror has written.
@@ -116,7 +125,9 @@ impl<'a> Clusters<'a> {
         let end =
             logs.filter_map(|log| Some(log.last()?.span.end_offset)).fold(end(self.own, id), Offset::max);
         ensure(offset <= end.0, id, || format!("{key:?} gets offset {offset}, but the log ends at {end}"))?;
-        ensure(self.own.is_copy(&key.1), id, || {
+        // A failover does not wait for a coordinator without a leader, whose log may end with a copied offset.
+        let is_failover = self.own.phase().and_then(Phase::switch) == Some(Switch::Failover);
+        ensure(is_failover || self.own.is_copy(&key.1), id, || {
             format!("{key:?} gets offset {offset} although it is no copy")
         })?;
         // A failover also clamps the offsets that this cluster's clients committed before a failback.

@@ -8,15 +8,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use coord::config::{MIRROR_ROLE, ROLE_COPY};
 use coord::coordinator::CoordinatorRecord;
 use coord::group::GroupRecord;
-use coord::metadata::{MetadataImage, MetadataRecord};
 use coord::metadata::mirror::{Mirror, MirrorChange, MirrorRecord, PartitionState, Phase, Truncation};
+use coord::metadata::{MetadataImage, MetadataRecord};
 use coord::mirror::DIVERGED_SUFFIX;
 use protocol::records::{EndTxnMarker, RecordIter};
 use storage::{LeaderEpoch, Offset, TopicIdPartition};
 
 use super::logs::records;
 use super::{MIRROR, MirroringProfile, TOPICS};
-use crate::compaction::CompactionModel;
 use crate::history::Rewind;
 use crate::message::OFFSETS_TOPIC;
 use crate::oracle::Oracle;
@@ -132,7 +131,17 @@ impl Oracle {
     /// Whether a log that was read in the state of `image` may have records that are discarded now.
     pub(crate) fn is_rewound_since(&self, image: &MetadataImage, id: TopicIdPartition) -> bool {
         let epoch = image.partition(id).map(|state| state.leader_epoch);
-        self.history(id).is_some_and(|history| history.rewinds.iter().any(|rewind| Some(rewind.epoch) > epoch))
+        self.history(id)
+            .is_some_and(|history| history.rewinds.iter().any(|rewind| Some(rewind.epoch) > epoch))
+    }
+
+    /// Whether a partition has lost the replica that a truncation had left as its only complete one.
+    pub(crate) fn has_lost_sole_replica(&self) -> bool {
+        self.mirrored_partitions().into_iter().any(|id| {
+            let state = self.committed_image.partition(id).filter(|state| !state.leader.is_some());
+            state.is_some_and(|state| state.complete_replicas().next().is_none())
+                && self.history(id).is_some_and(|history| !history.rewinds.is_empty())
+        })
     }
 
     /// Whether the replicas are discarding a suffix of the partition.
@@ -265,8 +274,7 @@ impl Oracle {
         history.start = history.start.min(end);
         history.acknowledged_log_start = Offset::ZERO;
         if let Some(compaction) = &mut history.compaction {
-            *compaction = CompactionModel::default();
-            history.committed.iter().for_each(|batch| compaction.on_committed(batch));
+            compaction.rewind(&history.committed, end);
         }
         let batches = history.committed.clone();
         self.transactions.rebuild(id, &batches);

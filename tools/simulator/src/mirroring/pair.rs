@@ -99,6 +99,9 @@ impl Pair {
                 return self.check(self.standby, |clusters| clusters.check_at_rest());
             };
             if self.now_us() > deadline_us {
+                if self.worlds.iter().any(|world| world.oracle.has_lost_sole_replica()) {
+                    return self.worlds[side].oracle.count("sole replicas lost after a truncation", 1);
+                }
                 self.worlds[side].oracle.fail(partition, format!("after all faults have ended: {text}"));
             }
         }

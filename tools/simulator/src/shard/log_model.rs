@@ -109,8 +109,9 @@ impl LogModel {
         let batches: Vec<_> = batches.iter().filter(has_content).collect();
         let expected: Vec<_> = expected.iter().filter(has_content).take(batches.len()).collect();
         let spans = |batches: &[&StoredBatch]| batches.iter().map(|batch| batch.span).collect::<Vec<_>>();
-        (batches != expected)
-            .then(|| format!("a read at {from} returns {:?} instead of {:?}", spans(&batches), spans(&expected)))
+        (batches != expected).then(|| {
+            format!("a read at {from} returns {:?} instead of {:?}", spans(&batches), spans(&expected))
+        })
     }
 
     /// Replaces a prefix of the log with its compacted form.

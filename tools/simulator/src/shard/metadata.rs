@@ -85,7 +85,9 @@ impl MetadataHost for Shard {
     }
 
     /// Broker settings do not change during a run.
-    fn on_configs_changed(self: &Rc<Self>) {}
+    fn on_configs_changed(self: &Rc<Self>) {
+        broker_engine::metadata::assignment::update_configs(self);
+    }
 
     fn record_commit(&self, event: CommitEvent<'_>) {
         if let CommitEvent::Durable(logs) = event {

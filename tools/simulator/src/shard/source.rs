@@ -39,6 +39,8 @@ use crate::message::OFFSETS_TOPIC;
 use crate::mirroring::{Call, Target};
 
 const TIMEOUT: Duration = Duration::from_millis(1_000);
+/// A cut waits for a multiple of the previous pause of transactions.
+const CUT_WAIT: Duration = Duration::from_secs(5);
 /// The size limit of one partition in a fetch.
 const PARTITION_BYTES: usize = 1_500;
 
@@ -260,9 +262,10 @@ impl Source for OtherCluster {
     }
 
     fn cut(&self, is_fresh: bool) -> SourceFuture<'_, Cut> {
-        self.call(Target::Controller, async move |shard| {
+        let take = move |shard: Rc<Shard>| async move {
             cuts::take(&shard, is_fresh).await.map_err(|(code, message)| SourceError::Rejected(code, message))
-        })
+        };
+        self.call_waiting(Target::Controller, CUT_WAIT, move |shard| take(shard).boxed_local())
     }
 
     fn peer_mirror(&self, name: String) -> SourceFuture<'_, Option<PeerMirror>> {

@@ -169,7 +169,10 @@ async fn check(oracle: &Oracle, store: BackupStore<'_>, id: RestorePointId) -> C
             let offsets =
                 saved.manifest.as_ref().map_or(saved.start, |manifest| manifest.log_start)..saved.end;
             let found = read(store, &sizes, id, saved, &mut checked).await?;
-            if oracle.is_rewound_since(&image, id) {
+            // A point that has missed a partition carries its earlier state.
+            let is_carried =
+                point.missed.contains(&id) && oracle.history(id).is_some_and(|it| !it.rewinds.is_empty());
+            if is_carried || oracle.is_rewound_since(&image, id) {
                 continue;
             }
             compare(

@@ -5,12 +5,12 @@ use std::rc::Rc;
 
 use broker_config::authorizer::RecordedSettings;
 use bytes::Bytes;
-use coord::security::AclBinding;
 use coord::config::resolve::effective_value;
 use coord::config::{ConfigResourceType, ConfigSource, TOPIC_CONFIGS, TopicDefaults};
 use coord::metadata::MetadataImage;
 use coord::metadata::mirror::{Cut, CutEnd, GroupOffsets};
 use coord::names::is_internal;
+use coord::security::AclBinding;
 use protocol::ErrorCode;
 use protocol::records::iter_batches;
 use storage::remote::{
@@ -98,10 +98,11 @@ impl Point {
     /// listeners.
     pub(super) fn acls(&self) -> Option<Vec<AclBinding>> {
         let acls: Vec<_> = self.image.security().acls.iter().cloned().collect();
-        let has_authorizer = self.image.brokers().any(|broker| match RecordedSettings::read(&self.image, broker.id) {
-            Some(recorded) => recorded.settings.is_enabled,
-            None => broker.endpoints.iter().any(|endpoint| endpoint.security_protocol != PLAINTEXT),
-        });
+        let has_authorizer =
+            self.image.brokers().any(|broker| match RecordedSettings::read(&self.image, broker.id) {
+                Some(recorded) => recorded.settings.is_enabled,
+                None => broker.endpoints.iter().any(|endpoint| endpoint.security_protocol != PLAINTEXT),
+            });
         (has_authorizer || !acls.is_empty()).then_some(acls)
     }
 

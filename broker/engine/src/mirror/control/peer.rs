@@ -104,7 +104,8 @@ impl<H: MirrorHost> Driver<H> {
                 Ok(message) => self.report(Check::Switch, message.map(both_writable).into_iter().collect()),
                 Err(error) if needs_fence => {
                     let problem = self.status.unconfirmed_source(name).map(|problem| problem.message);
-                    let problem = problem.map(|message| both_writable(format!("{message} The last attempt: {error}")));
+                    let problem =
+                        problem.map(|message| both_writable(format!("{message} The last attempt: {error}")));
                     self.report(Check::Switch, problem.into_iter().collect());
                 }
                 // The last result still applies.

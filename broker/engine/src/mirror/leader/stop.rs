@@ -45,6 +45,10 @@ async fn attempt<H: MirrorHost>(
     } else if offsets.high_watermark < offsets.log_end_offset {
         host.store().all_durable().await.map_err(|error| partition.append_problem(error))?;
     }
+    if host.replicas().get(&partition.id).is_some_and(|replica| !replica.has_matched_followers(host.now_ms()))
+    {
+        return Err(partition.append_problem("it is waiting for its in-sync replicas"));
+    }
     reports::send(&**host, partition, LeaderEvent::Stopped(fork));
     Ok(())
 }

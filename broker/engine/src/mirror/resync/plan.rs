@@ -143,16 +143,22 @@ impl<H: MirrorHost> Attempt<H> {
             let open = self.open_transactions(log_start..end).await?;
             let stable_end = open.values().copied().fold(end, Offset::min);
             // A chunk stores the outcomes of its transactions, so open ones must continue in the local log.
-            let is_evicted = stable_end < end && stable_end < log.local_start_offset() && log.is_remote(stable_end);
+            let is_evicted =
+                stable_end < end && stable_end < log.local_start_offset() && log.is_remote(stable_end);
             if (is_evicted || log.clean_end() > stable_end) && !has_source {
                 return Err(ResyncError::Blocked(format!(
                     "records after the cut have already affected compaction or tiering, so the log cannot return to offset {end}. To fail over with all copied records, run 'brokerctl mirror failover {}' without --consistent.",
                     self.mirror
                 )));
-            } else if has_source && log.may_be_compacted_beyond(stable_end) || is_evicted && stable_end <= log_start {
+            } else if has_source && log.may_be_compacted_beyond(stable_end)
+                || is_evicted && stable_end <= log_start
+            {
                 return restart(Offset::ZERO);
             } else if !is_evicted {
-                return Ok(Plan { truncation: Truncation { end, restarts: false, stable_end, leader_epoch }, open });
+                return Ok(Plan {
+                    truncation: Truncation { end, restarts: false, stable_end, leader_epoch },
+                    open,
+                });
             }
             // Other transactions may be open there.
             end = stable_end;

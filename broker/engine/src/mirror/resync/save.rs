@@ -73,7 +73,9 @@ impl<H: MirrorHost> Attempt<H> {
                 open_at_end: plan.open.clone(),
                 open: open.clone(),
                 aborted: AbortedTransactions::new(Some(&aborted.collect::<Vec<_>>())),
-                max_bytes: READ_BYTES.min(log.config().segment_bytes as usize / 4).min(log.config().max_message_bytes as usize),
+                max_bytes: READ_BYTES
+                    .min(log.config().segment_bytes as usize / 4)
+                    .min(log.config().max_message_bytes as usize),
             };
             for batch in self.host.offload(move || piece.convert()).await? {
                 let id = match target {
