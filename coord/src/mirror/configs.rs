@@ -124,6 +124,18 @@ pub fn follow(
     followed
 }
 
+/// The `min.insync.replicas` of a new copy, if the source's is stricter than this cluster's default. Producers
+/// must not get less durability after a switch.
+pub fn initial_min_isr(
+    source: &[SourceConfig],
+    defaults: &TopicDefaults,
+) -> Option<(String, Option<String>)> {
+    let config = source.iter().find(|config| config.name == "min.insync.replicas")?;
+    let default = effective_value(topic_config(&config.name)?, &BTreeMap::new(), defaults).0;
+    is_more_durable(&config.name, config.value.as_deref()?, &default)
+        .then(|| (config.name.clone(), config.value.clone()))
+}
+
 /// Whether the value `new` deletes records that `old` keeps.
 fn deletes_sooner(name: &str, new: &str, old: &str) -> bool {
     // Negative limits mean unlimited.

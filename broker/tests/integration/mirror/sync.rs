@@ -38,7 +38,7 @@ fn partitions_configs_and_quotas_follow_except_for_local_configs() {
     let (source, target) = Site::pair();
     run(
         &source,
-        "topic create orders --config retention.ms=1234567 --config segment.ms=7654321 --config flush.ms=4321",
+        "topic create orders --config retention.ms=1234567 --config segment.ms=7654321 --config flush.ms=4321 --config min.insync.replicas=2",
     );
     run(&source, "quota set --user ann producer_byte_rate=123456");
     create(&target, &source, "");
@@ -48,6 +48,8 @@ fn partitions_configs_and_quotas_follow_except_for_local_configs() {
         configs.contains("1234567") && configs.contains("7654321") && !configs.contains("flush.ms"),
         "{configs}"
     );
+
+    assert!(configs.contains("min.insync.replicas"), "{configs}");
 
     run(&target, "topic alter orders --set retention.ms=1111111 --set flush.messages=55555");
     run(&source, "topic alter orders --partitions 3 --unset segment.ms");

@@ -150,7 +150,7 @@ impl Process {
         if let Role::Leader { .. } = role
             && let Some(model) = env.machine.model(id)
         {
-            env.oracle.follow_unclean_leader(id, epoch, model.durable.end());
+            env.oracle.follow_unclean_leader(id, epoch, model.appended.end());
             env.oracle.on_partition_leader(id, epoch, (self.id, broker_epoch), &model.appended);
         }
     }

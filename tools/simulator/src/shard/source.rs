@@ -217,7 +217,8 @@ impl Source for OtherCluster {
     fn topic_configs(&self, topics: Vec<String>) -> SourceFuture<'_, PerPartition<Vec<SourceConfig>>> {
         let config = |(name, value): (&String, &String)| SourceConfig {
             name: name.clone(),
-            value: Some(value.clone()),
+            // Only this cluster's own profile decides whether it may have a single in-sync replica.
+            value: Some(if name == "min.insync.replicas" { "2".to_owned() } else { value.clone() }),
             is_override: true,
             is_default: false,
         };

@@ -170,8 +170,7 @@ async fn check(oracle: &Oracle, store: BackupStore<'_>, id: RestorePointId) -> C
                 saved.manifest.as_ref().map_or(saved.start, |manifest| manifest.log_start)..saved.end;
             let found = read(store, &sizes, id, saved, &mut checked).await?;
             // A point that has missed a partition carries its earlier state.
-            let is_carried =
-                point.missed.contains(&id) && oracle.history(id).is_some_and(|it| !it.rewinds.is_empty());
+            let is_carried = point.missed.contains(&id) && oracle.mirroring.is_some();
             if is_carried || oracle.is_rewound_since(&image, id) {
                 continue;
             }
@@ -253,7 +252,12 @@ fn compare(
     }
     found.retain(|batch| batch.span.end_offset > offsets.start);
     let expected = history.batches_from(offsets.start);
-    let expected = &expected[..expected.partition_point(|batch| batch.span.end_offset <= offsets.end)];
+    let mut expected =
+        expected[..expected.partition_point(|batch| batch.span.end_offset <= offsets.end)].to_vec();
+    // Chunks omit the placeholders with which a mirror fills gaps.
+    for batches in [&mut expected, &mut found] {
+        batches.retain(|batch| oracle.mirroring.is_none() || !batch.view().is_placeholder());
+    }
     // The offset of each key's latest value, excluding deleted keys.
     let table = |batches: &[StoredBatch]| {
         let mut table = BTreeMap::new();
@@ -270,10 +274,10 @@ fn compare(
         table.into_values().flatten().collect::<Vec<_>>()
     };
     match is_compacted {
-        true if table(expected) != table(&found) => Err(format!(
+        true if table(&expected) != table(&found) => Err(format!(
             "the latest values are at offsets {:?} instead of {:?}",
             table(&found),
-            table(expected)
+            table(&expected)
         )
         .into()),
         false if expected != found => Err(format!(

@@ -174,7 +174,13 @@ impl<H: MirrorHost> Pass<'_, H> {
         }
         let (image, none) = (self.host.image(), BTreeMap::new());
         let current = image.topic(topic).filter(|_| is_linked).map_or(&none, |local| &local.configs);
-        let followed = self.host.with_topic_defaults(|defaults| configs::follow(&source, current, defaults));
+        let mut followed =
+            self.host.with_topic_defaults(|defaults| configs::follow(&source, current, defaults));
+        if !is_linked {
+            followed.changes.extend(
+                self.host.with_topic_defaults(|defaults| configs::initial_min_isr(&source, defaults)),
+            );
+        }
         for (name, reason) in followed.rejected {
             if configs::is_required(&name) {
                 return Err(format!("this cluster rejects {name} ({reason}). Change it in the source"));
