@@ -113,9 +113,11 @@ class Scenario:
             self.crash_nodes(self.west)
         mirror = self.west.await_mirror("the failover", lambda mirror: mirror["state"] == "stopped")
         self.say("the west has failed over")
+        is_reported = any(problem["kind"] == "both_writable" for problem in mirror["problems"])
+        self.check([] if is_reported else [f"it reports {mirror['problems']}"], "the west reports at once that the east may accept writes")
         west_input, self.applications[self.west] = self.start_input(self.west, "during"), Application(self.west)
         self.west.await_health("may still accept producers")
-        self.say("the west's health check reports that the east is not fenced")
+        self.say("the west's health check fails")
         self.applications[self.west].await_commit()
         self.say("the application counts in the west")
         return west_input, mirror["cut_time_ms"] / 1000
