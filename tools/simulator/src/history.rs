@@ -88,7 +88,9 @@ impl History {
         let is_valid_compaction = |expected| {
             self.compaction.as_ref().is_some_and(|model| model.is_valid_compaction(expected, Some(batch)))
         };
-        expected == Some(batch) || expected.is_some_and(is_valid_compaction)
+        // Reads of a compacted log skip placeholders, so the history may lack them.
+        let is_skipped = self.compaction.is_some() && batch.view().is_placeholder();
+        expected == Some(batch) || is_skipped || expected.is_some_and(is_valid_compaction)
     }
 
     /// The first committed batch from `offset` on that is missing or different in `content`.

@@ -13,6 +13,7 @@ use coord::types::{BrokerId, LeaderEpoch};
 use storage::{AbortedTransaction, LogOffsets, Offset, PartitionId, TopicIdPartition};
 
 use super::compaction::{CompactionModel, find_lost_marker};
+use super::history::Rewind;
 use super::history::{AcknowledgedBatch, History};
 use super::message::TRANSACTIONS_TOPIC;
 use super::ownership::GroupModel;
@@ -364,8 +365,17 @@ impl Oracle {
                 batches.iter().all(|batch| history.contains(batch))
                     && compaction.first_missing(passed, batches).is_none()
             }
-            None => batches.len() <= expected.len() && batches == &expected[..batches.len()],
+            None => {
+                // A read may skip a mirror's placeholders.
+                let has_content = |batch: &&StoredBatch| !batch.view().is_placeholder();
+                let mut expected = expected.iter().filter(has_content);
+                batches.iter().filter(has_content).all(|batch| expected.next() == Some(batch))
+            }
         };
+        // A leader may have responded before it learned of a rewind.
+        let is_outdated =
+            |rewind: &Rewind| batches.iter().all(|batch| batch.span.leader_epoch < rewind.epoch);
+        let is_valid = is_valid || history.rewinds.iter().any(is_outdated);
         self.count("batches read", batches.len() as u64);
         if !is_valid {
             let spans: Vec<_> = batches.iter().map(|batch| batch.span).collect();

@@ -174,14 +174,6 @@ impl<D: Disk> HostedReplica<D> {
         self.replica.borrow().has_min_isr()
     }
 
-    /// Returns whether every other electable replica has matched this leader's log. One that has not may hold
-    /// later records of an earlier leader, and would commit them if it were elected.
-    pub fn has_matched_followers(&self, now_ms: MonotonicMs) -> bool {
-        let replica = self.replica.borrow();
-        replica.has_min_isr()
-            && replica.followers(now_ms).all(|it| !it.is_in_sync || it.durable_end.is_some())
-    }
-
     /// Returns whether this leader's high watermark has reached the start of its epoch. Until then, the
     /// latest committed offset is unknown (KIP-207).
     pub fn is_high_watermark_current(&self) -> bool {

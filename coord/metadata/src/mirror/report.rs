@@ -43,5 +43,7 @@ pub enum LeaderEvent {
     Resynced,
     /// Copying or Diverged → Stopped, once the markers are committed.
     Stopped(Fork),
+    /// See [`MirrorPartition::caught_up_ms`](super::MirrorPartition::caught_up_ms).
+    CaughtUp(i64),
 }
-wire_enum!(LeaderEvent: 0 SourceEpoch(epoch), 1 Diverged(reason), 2 HasSuffix, 3 Saved(truncation), 4 Resynced, 5 Stopped(fork));
+wire_enum!(LeaderEvent: 0 SourceEpoch(epoch), 1 Diverged(reason), 2 HasSuffix, 3 Saved(truncation), 4 Resynced, 5 Stopped(fork), 6 CaughtUp(time_ms));

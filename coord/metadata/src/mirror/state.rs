@@ -105,8 +105,10 @@ pub struct MirrorPartition {
     pub state: PartitionState,
     /// The latest source epochs, oldest first. Each is committed before its first batch is appended.
     pub source_epochs: Vec<SourceEpoch>,
+    /// For a compacted topic: a wall-clock time up to which the source's records are copied.
+    pub caught_up_ms: Option<i64>,
 }
-wire_struct!(MirrorPartition: state, source_epochs);
+wire_struct!(MirrorPartition: state, source_epochs, caught_up_ms);
 
 /// A leader epoch of the source, and the first offset that was copied from it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

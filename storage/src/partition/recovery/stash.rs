@@ -169,10 +169,7 @@ impl<D: Disk> LogInner<D> {
             Err(error) if error.is_not_found() => return Ok(()),
             entries => entries?,
         };
-        let names = entries
-            .into_iter()
-            .map(|entry| entry.name)
-            .filter(|name| is_stash_file(name));
+        let names = entries.into_iter().map(|entry| entry.name).filter(|name| is_stash_file(name));
         let (markers, links): (Vec<_>, Vec<_>) =
             names.partition(|name| Stash::from_marker_name(name).is_some());
         for marker in markers {

@@ -48,7 +48,11 @@ impl LogState {
         log.committed_end = log.high_watermark;
         log.clean_end = log.clean_end.min(end);
         log.gaps_below = log.gaps_below.min(end);
-        log.rollback.iter_mut().for_each(|point| point.reset());
+        if let Some(point) = &mut log.rollback {
+            point.reset();
+            // A mirror's resync truncates the chunks too, and a follower must not serve the earlier ones.
+            log.tier.iter_mut().for_each(|tier| drop(tier.manifest.take_if(|manifest| manifest.end > end)));
+        }
         log.damage = log.damage.restricted_to(segments.first().map_or(end, |first| first.base_offset)..end);
         log.preallocated = segments.last().map_or(0, |active| active.size);
         log.active_index = SegmentIndex::starting_at(log.preallocated);

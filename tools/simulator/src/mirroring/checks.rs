@@ -61,7 +61,14 @@ impl<'a> Clusters<'a> {
         let previous = previous.as_ref().filter(|previous| !is_gap_marker(previous));
         if view.record_count() == 0 && !view.is_transactional() || is_gap_marker(batch) {
             let is_deleted = span.end_offset <= source_start;
-            ensure(is_compacted || is_deleted, id, || {
+            // A new leader seals its log with a placeholder in a failover, and a failback copies that.
+            let has_placeholder =
+                |log| batch_at(log, span.base_offset).is_some_and(|it| it.view().is_placeholder());
+            let is_seal = span.end_offset == span.base_offset.next()
+                && (!matches!(self.own.phase(), Some(Phase::Mirroring | Phase::Paused))
+                    || matches!(state, Some(PartitionState::Resyncing(_)))
+                    || source.into_iter().flat_map(History::versions).any(has_placeholder));
+            ensure(is_compacted || is_deleted || is_seal, id, || {
                 format!("{span:?} is a gap where the source has records")
             })?;
             return Ok(false);

@@ -144,6 +144,20 @@ impl Oracle {
         })
     }
 
+    /// Checks that a replica in `epoch` serves no record that an earlier rewind has discarded.
+    pub(crate) fn check_served(&mut self, id: TopicIdPartition, epoch: LeaderEpoch, batches: &[StoredBatch]) {
+        let Some(history) = self.history(id) else { return };
+        let is_discarded = |batch: &&StoredBatch| {
+            let mut rewinds = history.rewinds.iter().filter(|rewind| rewind.epoch <= epoch);
+            rewinds
+                .any(|rewind| batch.span.leader_epoch < rewind.epoch && batch.span.base_offset >= rewind.end)
+                && !batch.view().is_placeholder()
+        };
+        if let Some(batch) = batches.iter().find(is_discarded) {
+            self.fail(Some(id), format!("a replica in epoch {epoch} serves the discarded {:?}", batch.span));
+        }
+    }
+
     /// Whether the replicas are discarding a suffix of the partition.
     pub(crate) fn is_truncating(&self, id: TopicIdPartition) -> bool {
         let partition = self.mirror().and_then(|mirror| mirror.partition(id));

@@ -66,6 +66,11 @@ impl Pair {
             mirror.partitions().any(|(_, partition)| matches!(partition.state, PartitionState::Diverged(_)));
         let may_switch = !standby.faults_ended && mirror.topics.len() == TOPICS.len();
         let choices: &[&'static str] = match mirror.status.phase {
+            Phase::Stopping(_)
+                if mirror.problems.iter().any(|it| it.message.contains("without --consistent")) =>
+            {
+                &["failover"]
+            }
             Phase::Stopping(_) => &[],
             Phase::Stopped(_) | Phase::Fenced => &["failback"],
             Phase::Paused if may_switch => &["resume", "resume", "resume", "failover"],

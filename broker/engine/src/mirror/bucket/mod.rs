@@ -36,10 +36,13 @@ use super::source::{
 const LISTING_INTERVAL_MS: (i64, i64) = (250, 15_000);
 const SCHEMA_READ_BYTES: usize = 1 << 20;
 
+/// A bucket, and the id of the backup if that is known.
+pub type OpenedBucket = (Rc<dyn Bucket>, Option<u64>);
+
 /// The services that a [`BucketSource`] needs from its shard.
 pub trait BucketHost {
-    /// Reads the settings, and returns the bucket and the id of the backup if they name one.
-    fn open(&self) -> SourceFuture<'_, (Rc<dyn Bucket>, Option<u64>)>;
+    /// Reads the settings.
+    fn open(&self) -> SourceFuture<'_, OpenedBucket>;
     fn now_ms(&self) -> MonotonicMs;
     fn sleep(&self, duration: Duration) -> LocalBoxFuture<'static, ()>;
 }
@@ -57,7 +60,7 @@ struct PointReader {
     /// The newest point, and when the listing that confirmed it began.
     latest: RefCell<Option<(Rc<Point>, MonotonicMs)>>,
     /// Held during a listing. Empty after an error, so that the settings are read again.
-    bucket: Mutex<Option<(Rc<dyn Bucket>, Option<u64>)>>,
+    bucket: Mutex<Option<OpenedBucket>>,
 }
 
 impl From<RemoteError> for SourceError {

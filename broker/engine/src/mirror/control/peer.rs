@@ -186,8 +186,11 @@ impl<H: MirrorHost> Driver<H> {
     /// Fails back once the other cluster has completed its promotion. After a failover, the logs may differ, so
     /// that is left to an operator.
     pub(super) async fn await_promotion(&self) {
+        if !matches!(self.status.definition.source, SourceLocation::Cluster(..)) {
+            return;
+        }
         let mut delay = self.ticks(1) / 4;
-        while matches!(self.status.definition.source, SourceLocation::Cluster(..)) {
+        loop {
             self.host.sleep(delay).await;
             delay = (delay * 3 / 2).min(self.ticks(WATCH_INTERVAL_TICKS_MAX));
             let Some(Some(peer)) = self.report_call(Check::Switch, self.peer().await) else { continue };

@@ -100,9 +100,7 @@ impl<H: MirrorHost> Driver<H> {
                 Some(ends) if ends.contains(&CutEnd::UNKNOWN) => {
                     "has a partition without a leader in the source"
                 }
-                Some(ends) if ends.iter().any(|end| !end.is_final) => {
-                    "has an open transaction or too few in-sync replicas in the source"
-                }
+                Some(ends) if ends.iter().any(|end| !end.is_final) => "has an open transaction in the source",
                 Some(_) => continue,
             };
             return Err(Delay::Waiting(format!("topic {name} {cause}")));

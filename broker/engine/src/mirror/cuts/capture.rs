@@ -103,10 +103,6 @@ pub(in crate::mirror) fn cut_data<H: MirrorHost>(host: &H, token: u64) -> Option
         let offsets = log.offsets();
         let is_final = log.config().access == WriteAccess::Fenced
             && offsets.last_stable_offset == offsets.log_end_offset
-            && host
-                .replicas()
-                .get(&log.id())
-                .is_none_or(|replica| replica.has_matched_followers(host.now_ms()))
             || log.config().planted.has(PlantedBug::PromotedBeforeFinalCut);
         round
             .captured

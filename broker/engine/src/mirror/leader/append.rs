@@ -283,7 +283,7 @@ fn on_records_missed<H: MirrorHost>(
 }
 
 /// Extends the log to `gap_end`, with abort markers for `open` and then with empty batches.
-fn fill<H: MirrorHost>(
+pub(super) fn fill<H: MirrorHost>(
     host: &Rc<H>,
     partition: &Partition,
     log: &LeaderLog<H::Disk>,

@@ -22,6 +22,8 @@ use crate::replication::{RateLimiter, log_start};
 const METADATA_TICKS_MAX: i64 = 30;
 /// After this long without a response, a fetcher's broker may have been replaced.
 const STALL_TICKS: i64 = 3;
+/// How often a compacted partition stores its progress within `delete.retention.ms`.
+const CHECKPOINTS_PER_RETENTION: i64 = 8;
 
 pub(super) struct Link {
     definition: Definition,
@@ -144,7 +146,7 @@ fn assign<H: MirrorHost>(
     valid_ticks
 }
 
-/// Every tick, repeats the reports of divergence and advances the log start offsets.
+/// Every tick, reports divergence and progress, and advances the log start offsets.
 async fn maintain<H: MirrorHost>(host: Rc<H>, link: Rc<Link>) {
     let tick = host.mirrors().tick;
     loop {
@@ -153,12 +155,28 @@ async fn maintain<H: MirrorHost>(host: Rc<H>, link: Rc<Link>) {
         for partition in link.partitions.borrow().values() {
             if let Some(reason) = partition.divergence.borrow().clone() {
                 reports::send(&*host, partition, LeaderEvent::Diverged(reason));
-            } else if due_log_start(&*host, partition).is_some() {
+                continue;
+            }
+            if let Some(time_ms) = due_checkpoint(&*host, partition) {
+                reports::send_if_idle(&*host, partition, LeaderEvent::CaughtUp(time_ms));
+            }
+            if due_log_start(&*host, partition).is_some() {
                 deletions.push(advance_log_start(&host, Rc::clone(partition)));
             }
         }
         join_all(deletions).await;
     }
+}
+
+/// The time to store as `caught_up_ms`, so that a later leader knows how long a compacted copy has been behind.
+fn due_checkpoint(host: &impl MirrorHost, partition: &Partition) -> Option<i64> {
+    let (time_ms, config) = (partition.caught_up_ms.get()?, host.store().partition(&partition.id)?.config());
+    if !config.cleanup_compact {
+        return None;
+    }
+    let stored_ms = partition.state(&host.image())?.1.caught_up_ms;
+    let interval_ms = (config.delete_retention_ms / CHECKPOINTS_PER_RETENTION).max(ticks_ms(host, 2));
+    stored_ms.is_none_or(|stored_ms| time_ms - stored_ms > interval_ms).then_some(time_ms)
 }
 
 /// The offset to which the log start should advance. A consistent failover needs the records of the cut.

@@ -33,6 +33,13 @@ pub(super) fn send(host: &impl MirrorHost, partition: &Partition, event: LeaderE
     queue.added.wake();
 }
 
+/// Like [`send`], but does not replace an unsent report.
+pub(super) fn send_if_idle(host: &impl MirrorHost, partition: &Partition, event: LeaderEvent) {
+    if !host.mirrors().leader.reports.unsent.borrow().contains_key(&partition.id) {
+        send(host, partition, event);
+    }
+}
+
 /// Sends the queued reports, one request at a time.
 pub(super) async fn run<H: MirrorHost>(host: Rc<H>) {
     let queue = &host.mirrors().leader.reports;

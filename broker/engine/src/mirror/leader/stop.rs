@@ -2,11 +2,12 @@
 
 use std::rc::Rc;
 
+use coord::metadata::MetadataImage;
 use coord::metadata::mirror::{Fork, LeaderEvent, PartitionState, Phase, Problem, Switch};
 use coord::mirror::ProducerIdMap;
 use coord::planted::PlantedBug;
 
-use super::append::{append_marker, open_transactions};
+use super::append::{append_marker, fill, open_transactions};
 use super::partition::Partition;
 use super::reports;
 use crate::mirror::MirrorHost;
@@ -44,10 +45,6 @@ async fn attempt<H: MirrorHost>(
             .map_err(|error| partition.append_problem(error))?;
     } else if offsets.high_watermark < offsets.log_end_offset {
         host.store().all_durable().await.map_err(|error| partition.append_problem(error))?;
-    }
-    if host.replicas().get(&partition.id).is_some_and(|replica| !replica.has_matched_followers(host.now_ms()))
-    {
-        return Err(partition.append_problem("it is waiting for its in-sync replicas"));
     }
     reports::send(&**host, partition, LeaderEvent::Stopped(fork));
     Ok(())
@@ -88,5 +85,17 @@ fn end_transactions<H: MirrorHost>(
             .map_err(|error| partition.append_problem(error))?;
         fork.aborted_transactions += u32::from(!is_committed);
     }
+    // A replica may hold later copies from an earlier leader, with transactions that nobody would end. A batch
+    // of this epoch replaces them. A promotion has copied all that there is.
+    let is_sealed =
+        log.log().latest_leader_epoch() >= Some(partition.leader_epoch) || partition.leader_epoch.0 == 0;
+    if switch != Switch::Promote && !is_sealed && has_followers(&image, partition) {
+        let end = log.log().offsets().log_end_offset;
+        fill(host, partition, &log, &[], end.next()).map_err(|error| partition.append_problem(error))?;
+    }
     Ok(Some(*fork))
+}
+
+fn has_followers(image: &MetadataImage, partition: &Partition) -> bool {
+    image.partition(partition.id).is_some_and(|state| state.replicas.len() > 1)
 }

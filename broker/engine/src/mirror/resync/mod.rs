@@ -137,14 +137,6 @@ impl<H: MirrorHost> Attempt<H> {
         let planned = version();
         self.host.store().all_durable().await.map_err(ReadError::from)?;
         let event = match self.find_end(resync, source).await? {
-            None if self
-                .host
-                .replicas()
-                .get(&self.log.id())
-                .is_some_and(|it| !it.has_matched_followers(self.host.now_ms())) =>
-            {
-                return Err(ResyncError::Blocked("it is waiting for its in-sync replicas".to_owned()));
-            }
             None => LeaderEvent::Resynced,
             Some(end) => {
                 let _permit = self.host.mirrors().resync.saving.acquire().await;

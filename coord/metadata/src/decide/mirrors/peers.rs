@@ -115,7 +115,7 @@ impl<'a> Edit<'a> {
             self.records.push(MirrorChange::Topic(topic.id, None).record(&other.name));
         }
         self.set_role(topic.id, Some(role));
-        let partition = |index| MirrorPartition { state: state(index), source_epochs: Vec::new() };
+        let partition = |index| MirrorPartition { state: state(index), ..Default::default() };
         let partitions = (0..topic.partitions.len()).map(partition).collect();
         let link = Arc::new(MirrorTopic { source_topic_id, partitions });
         if self.mirror().and_then(|mirror| mirror.topics.get(&topic.id)) != Some(&link) {

@@ -65,11 +65,12 @@ fn change_state(mirror: &Mirror, current: &MirrorPartition, report: LeaderReport
             epochs.push(entry);
             epochs.drain(..epochs.len().saturating_sub(SOURCE_EPOCHS_MAX));
         }
+        (LeaderEvent::CaughtUp(time_ms), PartitionState::Copying) => next.caught_up_ms = Some(time_ms),
         (LeaderEvent::Diverged(reason), PartitionState::Copying) => {
             next.state = PartitionState::Diverged(reason)
         }
         (LeaderEvent::Resynced, PartitionState::Resyncing(_) | PartitionState::Truncating(_)) => {
-            next = MirrorPartition::default()
+            next = MirrorPartition { caught_up_ms: current.caught_up_ms, ..Default::default() }
         }
         (LeaderEvent::Stopped(fork), PartitionState::Copying | PartitionState::Diverged(_))
             if matches!(mirror.status.phase, Phase::Stopping(_)) =>

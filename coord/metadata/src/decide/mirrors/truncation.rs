@@ -145,8 +145,11 @@ pub(super) fn on_saved(
         eligible_leader_replicas: Box::default(),
         ..state.clone()
     };
-    let truncating =
-        MirrorPartition { state: PartitionState::Truncating(truncation), source_epochs: Vec::new() };
+    let truncating = MirrorPartition {
+        state: PartitionState::Truncating(truncation),
+        source_epochs: Vec::new(),
+        caught_up_ms: partition.caught_up_ms.filter(|_| !truncation.restarts),
+    };
     // The state comes first, so that the leader never leads the new epoch with its old log.
     let mut records = vec![
         MirrorChange::Partition(id, truncating).record(&mirror.name),
