@@ -69,7 +69,7 @@ impl<D: Disk> PartitionLog<D> {
     pub fn may_be_compacted_beyond(&self, offset: Offset) -> bool {
         let state = self.inner.state.borrow();
         // The extent of an interrupted pass, or of the replica that this one has copied, is unknown.
-        let has_other_gaps = state.gaps_below > state.clean_end.max(state.log_start);
+        let has_other_gaps = state.gaps_below > state.clean_end.min(offset).max(state.log_start);
         let is_uploaded = state.manifest().is_some_and(|manifest| manifest.end > offset);
         state.rollback.is_some()
             && (self.clean_end() > offset || state.config.cleanup_compact && (has_other_gaps || is_uploaded))

@@ -427,6 +427,13 @@ fn a_log_with_a_missing_index_is_stashed_and_restored_with_its_aborted_transacti
 }
 
 #[test]
+fn a_log_that_has_no_directory_yet_has_no_stash_to_discard() {
+    let (disk, spec) = (SimDisk::new(1), replicated(small_segments()));
+    let (mut run, log) = open(&disk, &spec);
+    run.pool.run_until(log.discard_stash()).unwrap();
+}
+
+#[test]
 fn a_truncation_does_not_need_the_missing_records_that_it_removes() {
     struct EmptyPeer;
     impl RecordSource for EmptyPeer {

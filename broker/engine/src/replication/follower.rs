@@ -243,7 +243,8 @@ async fn truncate_divergent_tail<H: Host>(
 ) -> Result<(), ReadError> {
     let floor = hosted.replica.borrow().log().start();
     // A mirror's resync may have removed the records that superseded earlier ones, which the leader still has.
-    let common_end = if hosted.log.may_be_compacted_beyond(common_end) { floor } else { common_end };
+    // The log does not know how far the compaction of the replica that it has copied had reached.
+    let common_end = if hosted.log.may_be_compacted_beyond(floor) { floor } else { common_end };
     let truncate = async || host.store().truncate_to_last_batch(&hosted.id, floor, common_end).await;
     let end = retry_while_blocked(host, hosted, truncate).await?;
     if end <= common_end {

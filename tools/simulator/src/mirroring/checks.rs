@@ -6,7 +6,7 @@ use coord::metadata::mirror::{PartitionState, Phase, Switch};
 use coord::mirror::ProducerIdMap;
 use storage::{Offset, PartitionId, TopicIdPartition};
 
-use super::logs::{batch_at, conflicts, difference, is_copied_from};
+use super::logs::{batch_at, conflicts, difference, is_copied_from, records};
 use super::model::{CommittedBatch, GroupPartition};
 use super::{TOPICS, TRANSACTORS};
 use crate::history::History;
@@ -62,12 +62,16 @@ impl<'a> Clusters<'a> {
         if view.record_count() == 0 && !view.is_transactional() || is_gap_marker(batch) {
             let is_deleted = span.end_offset <= source_start;
             // A new leader seals its log with a placeholder in a failover, and a failback copies that.
-            let has_placeholder =
-                |log| batch_at(log, span.base_offset).is_some_and(|it| it.view().is_placeholder());
-            let is_seal = span.end_offset == span.base_offset.next()
-                && (!matches!(self.own.phase(), Some(Phase::Mirroring | Phase::Paused))
-                    || matches!(state, Some(PartitionState::Resyncing(_)))
-                    || source.into_iter().flat_map(History::versions).any(has_placeholder));
+            let is_sealed = |log| {
+                let offsets = span.base_offset.0..span.end_offset.0;
+                offsets
+                    .map(|offset| batch_at(log, Offset(offset)))
+                    .all(|it| it.is_some_and(|it| it.view().is_placeholder()))
+            };
+            let is_copying = matches!(self.own.phase(), Some(Phase::Mirroring | Phase::Paused))
+                && !matches!(state, Some(PartitionState::Resyncing(_)));
+            let is_seal = span.end_offset == span.base_offset.next() && !is_copying
+                || source.into_iter().flat_map(History::versions).any(is_sealed);
             ensure(is_compacted || is_deleted || is_seal, id, || {
                 format!("{span:?} is a gap where the source has records")
             })?;
@@ -155,7 +159,29 @@ impl<'a> Clusters<'a> {
         if switch == Some(Switch::Promote) { self.check_equal(id) } else { Ok(()) }
     }
 
+    /// Whether the source removed a record within `delete.retention.ms`, which its skewed clocks can cause, and
+    /// no mirror can detect if it was a tombstone.
+    fn has_missed_recent_tombstone(self, id: TopicIdPartition) -> bool {
+        let retention_ms = self.own.mirroring.as_ref().and_then(|model| model.profile.delete_retention_ms);
+        let (Some(own), Some(source), Some(retention_ms)) =
+            (self.own.history(id), self.other_history(id), retention_ms)
+        else {
+            return false;
+        };
+        source.committed.iter().zip(&source.committed_us).any(|(batch, written_us)| {
+            let index = own.committed.len() - own.batches_from(batch.span.base_offset).len();
+            let is_recent =
+                own.committed_us.get(index).is_some_and(|us| *us < written_us + retention_ms * 1_000);
+            let is_copied =
+                |record| own.committed.get(index).is_some_and(|copy| records(copy).any(|it| it == record));
+            is_recent && records(batch).any(|record| record.value.is_none() && !is_copied(record))
+        })
+    }
+
     fn check_equal(self, id: TopicIdPartition) -> Checked {
+        if self.has_missed_recent_tombstone(id) {
+            return Ok(());
+        }
         let difference =
             self.other_id(id).and_then(|other| difference([(self.own, id), (self.other, other)]));
         ensure(difference.is_none(), id, || difference.unwrap_or_default())
@@ -179,7 +205,9 @@ impl<'a> Clusters<'a> {
                 let offset = batch.span.base_offset;
                 let copy = batch_at(&own.committed, offset);
                 let is_removed = offset < own.requested_log_start
-                    || copy.is_some_and(|copy| copy.view().record_count() == 0);
+                    || copy.map_or(own.compaction.is_some() && offset < own.end(), |copy| {
+                        copy.view().record_count() == 0
+                    });
                 if is_removed || !self.other.transactions.is_local(work) {
                     continue;
                 }

@@ -11,6 +11,7 @@ use coord::group::GroupRecord;
 use coord::metadata::mirror::{Mirror, MirrorChange, MirrorRecord, PartitionState, Phase, Truncation};
 use coord::metadata::{MetadataImage, MetadataRecord};
 use coord::mirror::DIVERGED_SUFFIX;
+use coord::types::BrokerId;
 use protocol::records::{EndTxnMarker, RecordIter};
 use storage::{LeaderEpoch, Offset, TopicIdPartition};
 
@@ -145,8 +146,18 @@ impl Oracle {
     }
 
     /// Checks that a replica in `epoch` serves no record that an earlier rewind has discarded.
-    pub(crate) fn check_served(&mut self, id: TopicIdPartition, epoch: LeaderEpoch, batches: &[StoredBatch]) {
-        let Some(history) = self.history(id) else { return };
+    pub(crate) fn check_served(
+        &mut self,
+        id: TopicIdPartition,
+        (node, epoch): (BrokerId, LeaderEpoch),
+        batches: &[StoredBatch],
+    ) {
+        // Any other replica may have yet to truncate, and so may the leader while it is truncating.
+        let is_in_sync =
+            self.committed_image.partition(id).is_some_and(|it| it.in_sync_replicas.contains(&node));
+        let Some(history) = self.history(id).filter(|_| is_in_sync && !self.is_truncating(id)) else {
+            return;
+        };
         let is_discarded = |batch: &&StoredBatch| {
             let mut rewinds = history.rewinds.iter().filter(|rewind| rewind.epoch <= epoch);
             rewinds

@@ -64,10 +64,8 @@ impl Process {
             Event::Role(id, epoch, role) => self.on_role_changed(id, epoch, role, env),
             Event::Read { id, request: (client, correlation_id), result, aborted, .. } => {
                 let epoch = env.machine.shard().replicas().get(&id).map(|replica| replica.leader_epoch());
-                if let (Ok(batches), Some(epoch)) = (&result, epoch)
-                    && !env.is_outdated(id, epoch)
-                {
-                    env.oracle.check_served(id, epoch, batches);
+                if let (Ok(batches), Some(epoch)) = (&result, epoch) {
+                    env.oracle.check_served(id, (self.id, epoch), batches);
                 }
                 let response = fetch_response(id, result, aborted, env);
                 env.actions.push(Action::Send(client, Message::Response(correlation_id, response)));

@@ -129,7 +129,7 @@ impl LogContent {
 
     /// Replaces all batches below the end of `prefix` with those of `prefix`.
     pub(crate) fn replace_prefix(&mut self, prefix: &LogContent) {
-        let rest = self.batches.iter().filter(|batch| batch.span.base_offset >= prefix.end());
+        let rest = self.batches.iter().filter(|batch| batch.span.end_offset > prefix.end());
         let start = self.start;
         let first = prefix.batches.iter().filter(|batch| batch.span.end_offset > start);
         self.batches = first.chain(rest).cloned().collect();

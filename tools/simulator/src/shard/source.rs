@@ -368,7 +368,9 @@ async fn read(
         if replica.log.is_remote(offset) {
             shard.timeout(Duration::from_millis(200), replica.log.wait_for_download(offset)).await;
         }
-        let read = replica.log.read(offset, high_watermark, max_bytes.min(PARTITION_BYTES), true).await;
+        // A whole compacted log must be copied within its delete.retention.ms.
+        let limit = if high_watermark - offset > 200 { max_bytes } else { max_bytes.min(PARTITION_BYTES) };
+        let read = replica.log.read(offset, high_watermark, limit, true).await;
         records = read.map_err(|error| error.code())?.slices.concat().into();
     }
     Ok(FetchedPartition { id, error: ErrorCode::NONE, log_start_offset, high_watermark, records })

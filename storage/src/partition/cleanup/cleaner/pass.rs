@@ -308,7 +308,8 @@ impl<D: Disk, H: CleanerHost> Pass<'_, D, H> {
             let ends: Vec<Offset> = state.segments.iter().skip(1).map(|s| s.base_offset).collect();
             (range, state.segments[..closed].to_vec(), ends, dirty_segments(&input).start)
         };
-        if !self.log.state.borrow().may_begin_pass() {
+        // Since the log was chosen, a deletion or truncation may have moved the range into the active segment.
+        if segments.len() > ends.len() || !self.log.state.borrow().may_begin_pass() {
             return Err(PassError::Abandoned);
         }
         self.log.state.borrow_mut().mark_rewritten(range.first_uncleanable);
@@ -317,6 +318,10 @@ impl<D: Disk, H: CleanerHost> Pass<'_, D, H> {
         let mut stats = CleanStats::default();
         let dirty = &segments[dirty.min(segments.len())..];
         let (map, map_end) = self.build_offset_map(&range, dirty, &aborted_ranges, &mut stats).await?;
+        if self.log.state.borrow().rollback.is_some() {
+            // Even if the pass is interrupted, a mirror must know which records it may have relied on.
+            self.log.state.borrow_mut().allow_gaps_below(map_end);
+        }
         let mut report = CleanReport {
             partition: self.log.id,
             topic: self.log.topic.clone(),
