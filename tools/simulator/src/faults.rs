@@ -295,7 +295,7 @@ impl World {
     /// Sets a node's wall clock and schedules its next jump. A wrong clock is corrected within seconds. A
     /// correct one later jumps 8 days ahead or up to 15 minutes back.
     fn set_clock(&mut self, node: usize, ahead_ms: i64) {
-        if self.faults_ended {
+        if self.faults_ended || self.settings.has_exact_clocks {
             return;
         }
         self.nodes[node].clock_ahead_ms = ahead_ms;

@@ -62,6 +62,8 @@ pub struct Settings {
     pub planted: Planted,
     /// Whether every topic allows unclean elections, which lose data that the checks must report.
     pub allows_unclean_election: bool,
+    /// Whether all wall clocks agree and never jump.
+    pub has_exact_clocks: bool,
     /// If `None`, the seed selects the workload.
     pub workload: Option<Workload>,
     /// Whether the trace records lines in addition to its hash.
@@ -75,6 +77,7 @@ impl Default for Settings {
             steps: 20_000,
             planted: Planted::default(),
             allows_unclean_election: false,
+            has_exact_clocks: false,
             workload: None,
             is_tracing: false,
         }

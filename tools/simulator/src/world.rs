@@ -133,7 +133,7 @@ impl World {
             id,
             process: None,
             incarnation: 0,
-            clock: Clock::new(random),
+            clock: if settings.has_exact_clocks { Clock::EXACT } else { Clock::new(random) },
             clock_ahead_ms: 0,
 
             machine: Machine::new(id, &profile, &settings, random).with_bucket(bucket.clone()),

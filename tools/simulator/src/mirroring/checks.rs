@@ -6,7 +6,7 @@ use coord::metadata::mirror::{PartitionState, Phase, Switch};
 use coord::mirror::ProducerIdMap;
 use storage::{Offset, PartitionId, TopicIdPartition};
 
-use super::logs::{batch_at, conflicts, difference, is_copied_from, records};
+use super::logs::{Record, batch_at, conflicts, difference, is_copied_from, records};
 use super::model::{CommittedBatch, GroupPartition};
 use super::{TOPICS, TRANSACTORS};
 use crate::history::History;
@@ -59,6 +59,12 @@ impl<'a> Clusters<'a> {
         let is_gap_marker =
             |batch: &StoredBatch| batch.view().is_control() && batch.span.end_offset <= source_start;
         let previous = previous.as_ref().filter(|previous| !is_gap_marker(previous));
+        if is_compacted
+            && *state == Some(PartitionState::Copying)
+            && self.own.phase().is_some_and(Phase::is_copying)
+        {
+            self.check_tombstones(id, batch)?;
+        }
         if view.record_count() == 0 && !view.is_transactional() || is_gap_marker(batch) {
             let is_deleted = span.end_offset <= source_start;
             // A new leader seals its log with a placeholder in a failover, and a failback copies that.
@@ -87,6 +93,30 @@ impl<'a> Clusters<'a> {
         let continues = logs.iter().any(|log| previous.is_none_or(|previous| !conflicts(previous, log)));
         ensure(continues, id, || format!("{span:?} is copied after records that the source has replaced"))?;
         Ok(true)
+    }
+
+    /// Checks that a copied batch omits no tombstone of a key that the copy has.
+    fn check_tombstones(self, id: TopicIdPartition, batch: &StoredBatch) -> Checked {
+        let (Some(own), Some(source)) = (self.own.history(id), self.other_history(id)) else { return Ok(()) };
+        let (span, start) = (batch.span, own.requested_log_start.max(source.requested_log_start));
+        let latest = |history: &'a History, key, end| {
+            let plain = history.batches_from(start).iter().rev().filter(|it| !it.view().is_transactional());
+            plain.flat_map(|it| records(it).filter(|it| it.key == key && it.offset < end).last()).next()
+        };
+        let omitted = source.batches_from(span.base_offset.max(start)).iter();
+        let omitted = omitted.take_while(|it| it.span.base_offset < span.end_offset).flat_map(records);
+        let mut tombstones =
+            omitted.filter(|it| it.value.is_none() && !records(batch).any(|copy| copy == *it));
+        let is_superseded = |tombstone: &Record<'_>| {
+            let mut later = source.batches_from(tombstone.offset).iter().flat_map(records);
+            later.any(|it| it.key == tombstone.key && it.offset > tombstone.offset)
+        };
+        let missed = tombstones.find(|it| {
+            !is_superseded(it)
+                && latest(own, it.key, span.base_offset)
+                    .is_some_and(|it| it.value.is_some() && it.offset >= start)
+        });
+        ensure(missed.is_none(), id, || format!("the copy misses the tombstone {missed:?}"))
     }
 
     fn check_local_write(self, CommittedBatch { id, batch, state, .. }: &CommittedBatch) -> Checked {
@@ -153,35 +183,16 @@ impl<'a> Clusters<'a> {
         let switch = self.own.phase().and_then(Phase::switch);
         let start = self.own.history(id).map_or(Offset::ZERO, |history| history.requested_log_start);
         let open = self.own.transactions.first_open(id, start).filter(|_| switch != Some(Switch::Canceled));
+        // Compaction may have removed it before a resync discarded its abort marker.
+        let compaction = self.own.history(id).and_then(|history| history.compaction.as_ref());
+        let open = open.filter(|start| !compaction.is_some_and(|model| model.is_aborted(*start)));
         ensure(open.is_none(), id, || {
             format!("the copied transaction at {open:?} is open after the switch")
         })?;
         if switch == Some(Switch::Promote) { self.check_equal(id) } else { Ok(()) }
     }
 
-    /// Whether the source removed a record within `delete.retention.ms`, which its skewed clocks can cause, and
-    /// no mirror can detect if it was a tombstone.
-    fn has_missed_recent_tombstone(self, id: TopicIdPartition) -> bool {
-        let retention_ms = self.own.mirroring.as_ref().and_then(|model| model.profile.delete_retention_ms);
-        let (Some(own), Some(source), Some(retention_ms)) =
-            (self.own.history(id), self.other_history(id), retention_ms)
-        else {
-            return false;
-        };
-        source.committed.iter().zip(&source.committed_us).any(|(batch, written_us)| {
-            let index = own.committed.len() - own.batches_from(batch.span.base_offset).len();
-            let is_recent =
-                own.committed_us.get(index).is_some_and(|us| *us < written_us + retention_ms * 1_000);
-            let is_copied =
-                |record| own.committed.get(index).is_some_and(|copy| records(copy).any(|it| it == record));
-            is_recent && records(batch).any(|record| record.value.is_none() && !is_copied(record))
-        })
-    }
-
     fn check_equal(self, id: TopicIdPartition) -> Checked {
-        if self.has_missed_recent_tombstone(id) {
-            return Ok(());
-        }
         let difference =
             self.other_id(id).and_then(|other| difference([(self.own, id), (self.other, other)]));
         ensure(difference.is_none(), id, || difference.unwrap_or_default())

@@ -29,6 +29,9 @@ use crate::shard::Shard;
 const MIRROR: &str = "dr";
 /// The mirrored topics. Transactors read the second, and write to the first.
 const TOPICS: [&str; 2] = ["t0", "t1"];
+/// The values of `delete.retention.ms`.
+const SHORT_RETENTION_MS: u64 = 1_500;
+const LONG_RETENTION_MS: u64 = 600_000;
 /// The number of transactors.
 pub(crate) const TRANSACTORS: u32 = 2;
 
@@ -51,9 +54,17 @@ pub(crate) struct MirroringProfile {
 }
 
 impl MirroringProfile {
+    /// Whether tombstones expire during the run. A mirror can then only tell that it has missed one if the
+    /// clocks are right.
+    pub(crate) fn expires_tombstones(&self) -> bool {
+        self.delete_retention_ms == Some(SHORT_RETENTION_MS)
+    }
+
     fn generate(random: &mut Random) -> Self {
         MirroringProfile {
-            delete_retention_ms: random.one_in(2).then(|| [1_500, 600_000][random.below(2) as usize]),
+            delete_retention_ms: random
+                .one_in(2)
+                .then(|| [SHORT_RETENTION_MS, LONG_RETENTION_MS][random.below(2) as usize]),
             has_transactions: !random.one_in(5),
             version_bits: random.bits(),
             loses_tails: random.one_in(2),

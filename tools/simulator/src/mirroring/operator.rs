@@ -16,15 +16,18 @@ use protocol::messages::alter_mirror::MirrorSetting;
 use storage::{LeaderEpoch, TopicIdPartition};
 
 use super::pair::Pair;
-use super::{Call, MIRROR, TOPICS, Target};
+use super::{Call, LONG_RETENTION_MS, MIRROR, SHORT_RETENTION_MS, TOPICS, Target};
 use crate::message::OFFSETS_TOPIC;
 use crate::shard::{Event, Shard};
+
+const RETENTION: &str = "delete.retention.ms";
 
 impl Pair {
     /// Sends the standby's next command, if any. Once the faults have ended, only those that return it to
     /// mirroring.
     pub(super) fn operate(&mut self) {
         let Some(action) = self.next_action() else { return };
+        let is_stopping = matches!(self.worlds[self.standby].oracle.phase(), Some(Phase::Stopping(_)));
         let has_address = match action {
             "create" | "failback" => true,
             "promote" => !self.random.one_in(4),
@@ -39,7 +42,9 @@ impl Pair {
             name: MIRROR.into(),
             action: action.into(),
             settings: has_address.then_some(address).into_iter().collect(),
-            is_consistent: action == "failover" && self.random.one_in(2),
+            is_consistent: action == "failover"
+                && !is_stopping
+                && (self.random.one_in(2) || self.has_committing_cut()),
             keeps_source: action == "failover" && self.random.one_in(3),
             ..Default::default()
         };
@@ -48,6 +53,12 @@ impl Pair {
             let text = format!("{action} (consistent: {}) returns {response:?}", request.is_consistent);
             shard.emit(Event::ClusterNote(text));
         });
+    }
+
+    /// Whether a consistent failover would have to commit a transaction, which is rare.
+    fn has_committing_cut(&self) -> bool {
+        let cut = self.worlds[self.standby].oracle.mirror().and_then(|mirror| mirror.cut.as_ref());
+        cut.is_some_and(|cut| !cut.committing.is_empty())
     }
 
     fn next_action(&mut self) -> Option<&'static str> {
@@ -73,12 +84,18 @@ impl Pair {
             }
             Phase::Stopping(_) => &[],
             Phase::Stopped(_) | Phase::Fenced => &["failback"],
+            // Long enough for tombstones to expire.
+            Phase::Paused if may_switch && self.profile.expires_tombstones() && !self.random.one_in(8) => &[],
             Phase::Paused if may_switch => &["resume", "resume", "resume", "failover"],
             Phase::Paused => &["resume"],
             Phase::Promoting if is_diverged => &["resync", "resume"],
             _ if is_diverged && may_switch => &["resync", "resync", "resync", "failover", "promote"],
             _ if is_diverged => &["resync"],
+            Phase::Mirroring if may_switch && self.has_committing_cut() => &["failover"],
             _ if !may_switch || !self.random.one_in(3) => &[],
+            Phase::Mirroring if self.profile.expires_tombstones() => {
+                &["pause", "pause", "promote", "failover"]
+            }
             Phase::Mirroring => &["pause", "promote", "promote", "failover", "failover", "failover"],
             Phase::Promoting | Phase::Resuming => &["resume", "resume", "failover"],
         };
@@ -86,7 +103,7 @@ impl Pair {
     }
 
     /// Elects a replica of the source that lacks committed records, as Kafka may after a power failure. It
-    /// spares the partitions whose transactions would hang, and those that the bucket would complete.
+    /// spares the partitions whose transactions would hang or whose keys would be lost, and those that the bucket would complete.
     pub(super) fn lose_tail(&mut self) {
         let (side, world) = (1 - self.standby, &self.worlds[1 - self.standby]);
         let is_mirrored =
@@ -98,7 +115,8 @@ impl Pair {
         for (id, state) in
             world.partitions().filter(|(_, state)| !state.is_reassigning() && world.is_intact())
         {
-            let topics = &TOPICS[usize::from(self.profile.has_transactions)..];
+            let topics = &TOPICS
+                [usize::from(self.profile.has_transactions || self.profile.delete_retention_ms.is_some())..];
             let history = world.oracle.history(id).filter(|_| topics.contains(&world.oracle.topic_name(id)));
             for replica in state.replicas.iter().filter(|replica| world.is_unfenced(replica.0 as usize)) {
                 let log = world.nodes[replica.0 as usize].machine.durable(id);
@@ -113,6 +131,21 @@ impl Pair {
         self.on_controller(side, async move |shard| {
             let records = move |image: &MetadataImage| elect(image, id, leader, epoch).into_iter().collect();
             drop(submit(&shard, move |image, _| Ok(Decision { records: records(image), reply: () })).await);
+        });
+    }
+
+    /// Lets a slow mirror copy a compacted log before its tombstones expire.
+    pub(super) fn extend_retention(&mut self) {
+        let side = 1 - self.standby;
+        let topic = self.worlds[side].oracle.committed_image.topic(TOPICS[0]);
+        let is_short = |value: &String| *value == SHORT_RETENTION_MS.to_string();
+        let Some(topic) = topic.filter(|topic| topic.configs.get(RETENTION).is_some_and(is_short)) else {
+            return;
+        };
+        let (config, value) = (RETENTION.to_owned(), Some(LONG_RETENTION_MS.to_string()));
+        let records = vec![MetadataRecord::TopicConfig { topic_id: topic.id, config, value }];
+        self.on_controller(side, async move |shard| {
+            drop(submit(&shard, move |_, _| Ok(Decision { records, reply: () })).await);
         });
     }
 

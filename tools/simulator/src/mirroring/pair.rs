@@ -44,6 +44,7 @@ impl Pair {
     pub(crate) fn new(seed: u64, settings: Settings) -> Self {
         let mut random = Random::new(seed.rotate_left(32) ^ 2);
         let profile = MirroringProfile::generate(&mut random);
+        let settings = Settings { has_exact_clocks: profile.expires_tombstones(), ..settings };
         let worlds = [0, 1].map(|side| {
             let compacts = profile.delete_retention_ms.is_some();
             let tiering =
@@ -98,6 +99,9 @@ impl Pair {
                 }
                 return self.check(self.standby, |clusters| clusters.check_at_rest());
             };
+            if self.now_us() > deadline_us - settings::CONVERGENCE_TIMEOUT_US / 2 {
+                self.extend_retention();
+            }
             if self.now_us() > deadline_us {
                 if self.worlds.iter().any(|world| world.oracle.has_lost_sole_replica()) {
                     return self.worlds[side].oracle.count("sole replicas lost after a truncation", 1);

@@ -40,6 +40,9 @@ pub(crate) struct Clock {
 }
 
 impl Clock {
+    /// A clock that agrees with all others of its kind.
+    pub(crate) const EXACT: Clock = Clock { offset_ms: 1_000_000, drift_ppm: 0 };
+
     pub(crate) fn new(random: &mut Random) -> Self {
         Clock {
             offset_ms: random.between(1_000_000, 1_060_000) as i64,
