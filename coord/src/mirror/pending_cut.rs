@@ -40,6 +40,7 @@ impl PendingCut {
         let gone = source_ids(before).into_iter().filter(|id| !cut.ends.contains_key(id));
         let unselected = cut.ends.keys().copied().filter(|id| !mirrored.contains(id));
         cut.absent_topics = gone.chain(unselected).collect();
+        cut.is_provisional = before.cut.is_none();
         cut.ends.retain(|id, _| mirrored.contains(id));
         cut.groups.retain_mut(|group| {
             group.offsets.retain(|offset| cut.ends.contains_key(&offset.id.topic_id));
@@ -58,9 +59,15 @@ impl PendingCut {
 
     /// Whether `stored` differs only in its time.
     pub fn has_state_of(&self, stored: &Cut) -> bool {
-        let Cut { time_ms: _, ends, committing, groups, absent_topics } = &self.cut;
-        (ends, committing, groups, absent_topics)
-            == (&stored.ends, &stored.committing, &stored.groups, &stored.absent_topics)
+        let Cut { time_ms: _, ends, committing, groups, absent_topics, is_provisional } = &self.cut;
+        (ends, committing, groups, absent_topics, *is_provisional)
+            == (
+                &stored.ends,
+                &stored.committing,
+                &stored.groups,
+                &stored.absent_topics,
+                stored.is_provisional,
+            )
     }
 
     /// `partitions` is ordered by id.
@@ -176,6 +183,16 @@ mod tests {
         assert_eq!(reach(10, status(10, 2, 0)), Reach::Behind(1), "the log is of an earlier leader");
         assert_eq!(reach(25, status(30, 4, 0)), Reach::Outdated, "a later leader has replaced records");
         assert_eq!(reach(10, status(30, 4, 8)), Reach::Outdated, "a later record may have superseded one");
+    }
+
+    #[test]
+    fn the_first_cut_is_provisional_and_is_replaced_even_if_the_source_is_idle() {
+        let without = mirror(&[1]);
+        let first = PendingCut::new(cut(&[1], 10), &without, &without).cut;
+        let held = Mirror { cut: Some(Arc::new(first.clone())), ..without };
+        assert_eq!(held.usable_cut(), None);
+        let second = PendingCut::new(cut(&[1], 10), &held, &held);
+        assert!(!second.cut.is_provisional && !second.has_state_of(&first));
     }
 
     #[test]

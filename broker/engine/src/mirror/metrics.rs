@@ -53,7 +53,7 @@ pub fn collect<H: MirrorHost>(host: &H, shard: &str, topics_max: usize, samples:
         }
         let help =
             "The source's time of the newest cut that is fully copied, or 0. Only on the active controller.";
-        let time_ms = mirror.cut.as_ref().map_or(0, |cut| cut.time_ms);
+        let time_ms = mirror.usable_cut().map_or(0, |cut| cut.time_ms);
         samples.gauge("broker_mirror_cut_timestamp_seconds", help, &[name], time_ms as f64 / 1000.0);
     }
 }

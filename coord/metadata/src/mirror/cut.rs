@@ -21,8 +21,11 @@ pub struct Cut {
     /// A failover leaves their logs whole, whereas other partitions without an end were created after the cut.
     /// Set by the mirror.
     pub absent_topics: Vec<Uuid>,
+    /// Whether no earlier cut held back compaction, retention and uploads while this one was copied. They may have
+    /// passed it, so it only holds them back for the next one. Set by the mirror.
+    pub is_provisional: bool,
 }
-wire_struct!(Cut: time_ms, ends, committing, groups, absent_topics);
+wire_struct!(Cut: time_ms, ends, committing, groups, absent_topics, is_provisional);
 
 impl Document for Cut {
     const MAGIC: [u8; 4] = *b"MCUT";

@@ -100,6 +100,11 @@ impl Mirror {
         })
     }
 
+    /// The cut to which a consistent failover returns.
+    pub fn usable_cut(&self) -> Option<&Cut> {
+        self.cut.as_deref().filter(|cut| !cut.is_provisional)
+    }
+
     /// Whether some log is about to be truncated.
     pub fn is_resyncing(&self) -> bool {
         self.partitions().any(|(_, partition)| {

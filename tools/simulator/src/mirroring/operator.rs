@@ -57,7 +57,7 @@ impl Pair {
 
     /// Whether a consistent failover would have to commit a transaction, which is rare.
     fn has_committing_cut(&self) -> bool {
-        let cut = self.worlds[self.standby].oracle.mirror().and_then(|mirror| mirror.cut.as_ref());
+        let cut = self.worlds[self.standby].oracle.mirror().and_then(|mirror| mirror.usable_cut());
         cut.is_some_and(|cut| !cut.committing.is_empty())
     }
 

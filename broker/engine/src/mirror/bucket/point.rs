@@ -118,13 +118,7 @@ impl Point {
         };
         let topics = self.image.topics().filter(|topic| !is_internal(&topic.name));
         let ends = topics.map(|topic| (topic.id, partition_ids(topic).map(end).collect())).collect();
-        Cut {
-            time_ms: self.id.time_ms,
-            ends,
-            committing: self.committing.clone(),
-            groups,
-            absent_topics: Vec::new(),
-        }
+        Cut { time_ms: self.id.time_ms, ends, committing: self.committing.clone(), groups, ..Cut::default() }
     }
 
     /// About `max_bytes` of batches, from the one that contains `offset`. Empty if no batch ends after it.

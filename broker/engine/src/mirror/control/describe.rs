@@ -90,7 +90,7 @@ fn described(
         producer_id_key: status.producer_id_key,
         source_cluster_id: status.source_cluster_id.clone().into(),
         settings: settings.collect(),
-        cut_time_ms: mirror.cut.as_ref().map_or(-1, |cut| cut.time_ms),
+        cut_time_ms: mirror.usable_cut().map_or(-1, |cut| cut.time_ms),
         problems: problems.collect(),
         topics,
         ..Default::default()

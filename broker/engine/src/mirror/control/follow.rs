@@ -48,7 +48,11 @@ impl<H: MirrorHost> Driver<H> {
         loop {
             let next = self.host.sleep(self.ticks(CUT_INTERVAL_TICKS));
             self.pass_if_due(&mut passes).await;
-            match self.follow_cut(&mut passes).await {
+            let mut followed = self.follow_cut(&mut passes).await;
+            if self.mirror().is_some_and(|mirror| mirror.cut.as_ref().is_some_and(|cut| cut.is_provisional)) {
+                followed = self.follow_cut(&mut passes).await;
+            }
+            match followed {
                 Ok(()) => {
                     usable_ms = self.after(CUT_FAILURE_TICKS);
                     self.report(Check::Cuts, Vec::new());

@@ -149,7 +149,7 @@ async fn attempt<H: MirrorHost>(host: &Rc<H>, schedule: &mut Schedule) -> Result
     let topics = image.topics().filter(|topic| !is_internal(&topic.name));
     let ends = topics.map(|topic| (topic.id, partition_ids(topic).map(end).collect())).collect();
     let groups = report.groups.into_values().flatten().collect();
-    Ok(Cut { time_ms, ends, committing: report.committing, groups, absent_topics: Vec::new() })
+    Ok(Cut { time_ms, ends, committing: report.committing, groups, ..Cut::default() })
 }
 
 /// Fails unless the current leaders of all group and transaction coordinators are in the report.

@@ -261,7 +261,7 @@ impl Edit<'_> {
     }
 
     fn return_to_cut(&mut self, mirror: &Mirror) -> Result<(), CoordError> {
-        let Some(cut) = mirror.cut.as_ref().filter(|_| !mirror.is_resyncing()) else {
+        let Some(cut) = mirror.usable_cut().filter(|_| !mirror.is_resyncing()) else {
             return invalid(format!(
                 "Mirror {} has no cut to return to. A cut needs this broker or its bucket as the source, and all partitions copied up to it. A failover without --consistent keeps all copied records, but may tear transactions.",
                 self.name
