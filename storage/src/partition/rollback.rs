@@ -46,7 +46,7 @@ impl LogFields {
         self.last_stable_offset().min(point.map_or(self.high_watermark, |point| point.stable_end))
     }
 
-    /// Whether the whole log may be rolled back, so that even a running compaction must stop.
+    /// Whether the whole log may be rolled back, so that even a running compaction or eviction must stop.
     pub(crate) fn is_frozen(&self) -> bool {
         self.rollback.as_deref().is_some_and(|point| point.offset == Offset::ZERO)
     }

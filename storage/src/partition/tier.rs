@@ -86,6 +86,10 @@ impl<D: Disk> LogInner<D> {
         let Some(tiering) = &config.tiering else { return decide(input, config) };
         let (is_leader, is_low_on_space) = (state.leadership_epoch.is_some(), self.is_low_on_space());
         let is_below_log_start = input.first_end <= state.log_start;
+        // A truncation is planned with the local log as it is.
+        if state.is_frozen() && !is_below_log_start {
+            return RetentionDecision::Keep;
+        }
         // Evict a segment that still has records which compaction has removed from the bucket. The active
         // segment is not uploaded early for this reason.
         let has_compacted_records = config.cleanup_compact

@@ -487,10 +487,15 @@ impl Oracle {
 
     /// Checks that an out-of-range error is explained by a deletion of records.
     pub(crate) fn check_out_of_range(&mut self, id: TopicIdPartition, position: Offset, start: Offset) {
-        let requested_log_start =
-            self.histories.get(&id).map_or(Offset::ZERO, |history| history.requested_log_start);
+        let history = self.histories.entry(id).or_default();
+        let requested_log_start = history.requested_log_start;
+        // Chunks omit the placeholders with which a mirror fills gaps.
+        let mut skipped =
+            history.batches_from(requested_log_start).iter().take_while(|batch| batch.span.base_offset < start);
+        let skips_records = start > requested_log_start
+            && (start > history.end() || skipped.any(|batch| !batch.view().is_placeholder()));
         self.count("positions out of range", 1);
-        if position >= start || start > requested_log_start {
+        if position >= start || skips_records {
             let text = format!(
                 "a consumer at {position} is out of range with log start {start}; only records below {requested_log_start} may be deleted"
             );

@@ -25,7 +25,13 @@ pub(super) const RETRY_TICKS: i64 = 10;
 pub(super) async fn evict<H: RemoteHost>(host: &Rc<H>, log: &PartitionLog<H::Disk>) {
     while let Some(offsets) = log.due_eviction().filter(|_| !host.is_closing()) {
         let evicted = async {
+            let truncations = log.truncations_and_repairs();
             let end = verify_local(host, log, offsets).await?;
+            if log.truncations_and_repairs() != truncations {
+                // The log may have other records at the verified offsets.
+                log.postpone_eviction();
+                return Ok(());
+            }
             let now_ms = ValidatedWallClockMs(validated_now_ms(&**host));
             host.store().evict(log, end, now_ms).await.map_err(storage::ReadError::from)?;
             replicas::on_log_start_changed(host, &log.id());

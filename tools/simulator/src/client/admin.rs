@@ -134,7 +134,11 @@ impl Admin {
                         .then(|| (CLEANUP_POLICY.to_owned(), Some(COMPACT.to_owned()))),
                 );
             }
-            topics.push(topic(coord::names::REMOTE_LOGS_TOPIC, 1));
+            let mut catalog = topic(coord::names::REMOTE_LOGS_TOPIC, 1);
+            // The manifest of `NAME.diverged`, which is never trimmed, outgrows the smallest segments.
+            let segment_bytes = ("segment.bytes".to_owned(), Some((1 << 20).to_string()));
+            catalog.configs.extend(oracle.mirroring.is_some().then_some(segment_bytes));
+            topics.push(catalog);
         }
         if self.workload.compacts() {
             for internal in topics.iter_mut().filter(|topic| is_internal(&topic.name)) {

@@ -40,6 +40,9 @@ impl MetadataHost for Shard {
         if let Some(ms) = topic_configs.get("delete.retention.ms") {
             config.delete_retention_ms = ms.parse().expect("delete.retention.ms is a number");
         }
+        if let Some(bytes) = topic_configs.get("segment.bytes") {
+            config.segment_bytes = bytes.parse().expect("segment.bytes is a number");
+        }
         config.access = match topic_configs.get(MIRROR_ROLE).map(String::as_str) {
             Some(ROLE_COPY) => WriteAccess::Copy,
             Some(ROLE_FENCED) => WriteAccess::Fenced,
