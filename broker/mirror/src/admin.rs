@@ -54,7 +54,10 @@ pub(crate) async fn topic_configs(
         let results: BTreeMap<_, _> = response.results.iter().map(|it| (&*it.resource_name, it)).collect();
         configs.extend(names.iter().map(|name| {
             let result = results.get(name.as_str()).ok_or(ErrorCode::UNKNOWN_SERVER_ERROR)?;
-            checked(result.error_code).map(|()| result.configs.iter().map(config).collect())
+            checked(result.error_code)?;
+            // Every topic has configs. An empty list would remove all of the copy's.
+            let configs: Vec<_> = result.configs.iter().map(config).collect();
+            (!configs.is_empty()).then_some(configs).ok_or(ErrorCode::UNKNOWN_SERVER_ERROR)
         }));
     }
     Ok(configs)
@@ -127,10 +130,11 @@ pub(crate) async fn schema_log(
     }
 }
 
-pub(crate) async fn cut(client: &Client, is_fresh: bool) -> Result<Cut, ClientError> {
+pub(crate) async fn cut(client: &Client, max_bytes: usize) -> Result<Cut, ClientError> {
     let mut connection = client.controller().await?;
     let address = connection.address().to_owned();
-    let response = connection.call(&TakeCutRequest { is_fresh, ..Default::default() }).await?;
+    let request = TakeCutRequest { offset_bytes_max: max_bytes as i64, ..Default::default() };
+    let response = connection.call(&request).await?;
     // The source's upgrade is not finalized.
     if response.error_code == ErrorCode::UNSUPPORTED_VERSION.0 {
         return Err(ClientError::Unsupported { address, api: "TakeCut", is_controller_only: false });
@@ -142,7 +146,8 @@ pub(crate) async fn cut(client: &Client, is_fresh: bool) -> Result<Cut, ClientEr
 
 pub(crate) async fn peer_mirror(client: &Client, name: &str) -> Result<Option<PeerMirror>, ClientError> {
     let mut connection = client.controller().await?;
-    let request = DescribeMirrorsRequest { name: Some(name.into()), ..Default::default() };
+    let request =
+        DescribeMirrorsRequest { name: Some(name.into()), includes_copied: true, ..Default::default() };
     let response = connection.call(&request).await?;
     let action = || format!("describing the source's mirror '{name}'");
     check(action, response.error_code, response.error_message.as_deref())?;

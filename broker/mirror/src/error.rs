@@ -1,6 +1,6 @@
 //! Converts client errors. Their text is partly the source's, and ends up in the metadata and in logs.
 
-use broker_engine::mirror::source::SourceError;
+use broker_engine::mirror::source::{RESTORED_SOURCE, SourceError};
 use kafka_client::ClientError;
 use protocol::ErrorCode;
 use protocol::client::text::printable;
@@ -15,10 +15,12 @@ pub(crate) fn convert(error: ClientError) -> SourceError {
         ClientError::Unsupported { api: "AlterMirror" | "DescribeMirrors", .. } => {
             SourceError::Unsupported("mirrors")
         }
-        ClientError::Rejected { code: ErrorCode::INCONSISTENT_CLUSTER_ID, .. }
-        | ClientError::Unsupported { .. }
-        | ClientError::Unencodable { .. }
-        | ClientError::Tls { .. } => SourceError::Misconfigured(text),
+        ClientError::Rejected { code: ErrorCode::INCONSISTENT_CLUSTER_ID, .. } => {
+            SourceError::Misconfigured(format!("{text}; {RESTORED_SOURCE}"))
+        }
+        ClientError::Unsupported { .. } | ClientError::Unencodable { .. } | ClientError::Tls { .. } => {
+            SourceError::Misconfigured(text)
+        }
         ClientError::Rejected { code, .. } => SourceError::Rejected(code, text),
         _ => SourceError::Unreachable(text),
     }

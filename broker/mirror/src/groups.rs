@@ -1,27 +1,51 @@
 //! The offsets of the source's consumer groups and share groups.
 
+use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 
+use broker_engine::mirror::source::{SourceGroups, too_many_offsets};
 use coord::metadata::mirror::{CommittedOffset, GroupOffsets};
 use coord::mirror::Selection;
 use futures::future::try_join_all;
-use kafka_client::{ClientError, CommittedOffsets, GroupListing};
+use kafka_client::{ClientError, CommittedOffsets, GroupListing, check};
 use protocol::ErrorCode;
 use storage::{Offset, PartitionId, TopicIdPartition};
 
 use crate::topics::Topics;
 use crate::transport::Client;
 
-const GROUPS_PER_REQUEST: usize = 500;
+/// Requests grow from the first size to the second while their responses are small.
+const GROUPS_PER_REQUEST: (usize, usize) = (8, 512);
 
 type Fetched = BTreeMap<String, Result<CommittedOffsets, ClientError>>;
 
-/// Omits the groups that the mirror may not describe, as a cut does, but fails if that leaves none.
+/// The size of the offsets that one listing has fetched, and its limit.
+struct Allowance {
+    used_bytes: Cell<usize>,
+    max_bytes: usize,
+}
+
+impl Allowance {
+    /// Adds a response, and returns its size.
+    fn spend(&self, response: &Fetched) -> Result<usize, ClientError> {
+        let offsets = response.values().flatten().flatten();
+        let bytes: usize =
+            offsets.map(|(_, offset)| size_of::<CommittedOffset>() + offset.metadata.len()).sum();
+        self.used_bytes.set(self.used_bytes.get() + bytes);
+        if self.used_bytes.get() > self.max_bytes {
+            let (code, message) = (ErrorCode::OFFSET_METADATA_TOO_LARGE, too_many_offsets(self.max_bytes));
+            check(|| "fetching group offsets".to_owned(), code.0, Some(&message))?;
+        }
+        Ok(bytes)
+    }
+}
+
 pub(crate) async fn offsets(
     topics: &Topics,
     client: &Client,
     selection: &Selection,
-) -> Result<Vec<GroupOffsets>, ClientError> {
+    max_bytes: usize,
+) -> Result<SourceGroups, ClientError> {
     let mut groups = client.list_groups(&[], &[]).await?;
     groups.retain(|group| selection.includes_group(&group.id));
     let mut by_coordinator: BTreeMap<i32, Vec<&GroupListing>> = BTreeMap::new();
@@ -29,21 +53,19 @@ pub(crate) async fn offsets(
         by_coordinator.entry(group.coordinator).or_default().push(group);
     }
     loop {
-        let known = topics.known_ids();
-        let requests = by_coordinator.iter().map(|(broker, groups)| fetch_on(client, *broker, groups));
-        let (mut committed, mut denial) = (BTreeMap::new(), None);
+        let (known, allowance) = (topics.known_ids(), Allowance { used_bytes: Cell::new(0), max_bytes });
+        let requests =
+            by_coordinator.iter().map(|(broker, groups)| fetch_on(client, *broker, groups, &allowance));
+        let (mut committed, mut denied) = (BTreeMap::new(), Vec::new());
         for (group, result) in try_join_all(requests).await?.into_iter().flatten() {
             match result {
                 Ok(offsets) => drop(committed.insert(group, offsets)),
                 Err(error) => match error.code() {
                     Some(ErrorCode::GROUP_ID_NOT_FOUND) => {}
-                    Some(ErrorCode::GROUP_AUTHORIZATION_FAILED) => denial = Some(error),
+                    Some(ErrorCode::GROUP_AUTHORIZATION_FAILED) => denied.push(group),
                     _ => return Err(error),
                 },
             }
-        }
-        if let Some(error) = denial.filter(|_| committed.is_empty()) {
-            return Err(error);
         }
         let names: BTreeSet<&String> = committed.values().flatten().map(|(it, _)| &it.topic).collect();
         let cluster =
@@ -65,7 +87,7 @@ pub(crate) async fn offsets(
                 offsets: offsets.collect(),
             })
         };
-        return Ok(groups.iter().filter_map(convert).collect());
+        return Ok(SourceGroups { offsets: groups.iter().filter_map(convert).collect(), denied });
     }
 }
 
@@ -73,25 +95,42 @@ fn is_share_group(group: &GroupListing) -> bool {
     group.kind == "share"
 }
 
-async fn fetch_on(client: &Client, broker: i32, groups: &[&GroupListing]) -> Result<Fetched, ClientError> {
-    let ids = |is_share: bool| -> Vec<&str> {
-        groups.iter().filter(|group| is_share_group(group) == is_share).map(|group| &*group.id).collect()
-    };
+async fn fetch_on(
+    client: &Client,
+    broker: i32,
+    groups: &[&GroupListing],
+    allowance: &Allowance,
+) -> Result<Fetched, ClientError> {
     let mut fetched = Fetched::new();
-    for ids in ids(false).chunks(GROUPS_PER_REQUEST) {
-        match client.committed_on(broker, ids).await {
-            // Kafka 2.8 takes one group per request.
-            Err(ClientError::Unsupported { .. }) => {
-                for id in ids {
-                    fetched.insert((*id).to_owned(), client.committed(id).await);
-                }
+    for is_share in [false, true] {
+        let ids = groups.iter().filter(|group| is_share_group(group) == is_share).map(|group| &*group.id);
+        let (mut ids, mut count) = (ids.peekable(), GROUPS_PER_REQUEST.0);
+        while ids.peek().is_some() {
+            let ids: Vec<&str> = ids.by_ref().take(count).collect();
+            let response = fetch(client, broker, &ids, is_share).await?;
+            if allowance.spend(&response)? < allowance.max_bytes / 16 {
+                count = GROUPS_PER_REQUEST.1.min(count * 8);
             }
-            batch => fetched.extend(batch?),
+            fetched.extend(response);
         }
     }
-    for ids in ids(true).chunks(GROUPS_PER_REQUEST) {
-        let batch = client.share_offsets_on(broker, ids).await?.into_iter();
-        fetched.extend(batch.map(|(id, offsets)| (id, offsets.map(|offsets| offsets.to_committed()))));
-    }
     Ok(fetched)
+}
+
+async fn fetch(client: &Client, broker: i32, ids: &[&str], is_share: bool) -> Result<Fetched, ClientError> {
+    if is_share {
+        let batch = client.share_offsets_on(broker, ids).await?.into_iter();
+        return Ok(batch.map(|(id, offsets)| (id, offsets.map(|offsets| offsets.to_committed()))).collect());
+    }
+    match client.committed_on(broker, ids).await {
+        // Kafka 2.8 takes one group per request.
+        Err(ClientError::Unsupported { .. }) => {
+            let mut fetched = Fetched::new();
+            for id in ids {
+                fetched.insert((*id).to_owned(), client.committed(id).await);
+            }
+            Ok(fetched)
+        }
+        batch => batch,
+    }
 }

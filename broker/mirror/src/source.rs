@@ -7,10 +7,10 @@ use std::sync::Arc;
 
 use broker_engine::mirror::source::{
     FetchSession, PeerMirror, PerPartition, Source, SourceCluster, SourceConfig, SourceError, SourceFuture,
-    SourceRange,
+    SourceGroups, SourceRange,
 };
 use bytes::Bytes;
-use coord::metadata::mirror::{Cut, Definition, GroupOffsets};
+use coord::metadata::mirror::{Cut, Definition};
 use coord::mirror::Selection;
 use coord::security::AclBinding;
 use coord::security::quotas::{QuotaEntity, QuotaKey};
@@ -79,10 +79,10 @@ impl Source for ClusterSource {
         self.worker.call(async move |_, client| admin::topic_configs(client, &topics).await)
     }
 
-    fn groups(&self) -> SourceFuture<'_, Vec<GroupOffsets>> {
+    fn groups(&self, max_bytes: usize) -> SourceFuture<'_, SourceGroups> {
         match self.selection.clone() {
             Ok(selection) => self.worker.call(async move |clients, client| {
-                groups::offsets(&clients.topics, client, &selection).await
+                groups::offsets(&clients.topics, client, &selection, max_bytes).await
             }),
             Err(error) => Box::pin(std::future::ready(Err(error))),
         }
@@ -106,8 +106,8 @@ impl Source for ClusterSource {
         self.worker.call(async move |clients, client| admin::schema_log(clients, client, offset).await)
     }
 
-    fn cut(&self, is_fresh: bool) -> SourceFuture<'_, Cut> {
-        self.worker.call(async move |_, client| admin::cut(client, is_fresh).await)
+    fn cut(&self, max_bytes: usize) -> SourceFuture<'_, Cut> {
+        self.worker.call(async move |_, client| admin::cut(client, max_bytes).await)
     }
 
     fn peer_mirror(&self, name: String) -> SourceFuture<'_, Option<PeerMirror>> {

@@ -114,7 +114,7 @@ impl Topics {
             known.clear();
         }
         known.extend(topics.iter().map(|topic| (topic.id, topic.name.clone())));
-        Ok(SourceCluster { cluster_id, topics })
+        Ok(SourceCluster { cluster_id, topics, point_ms: None })
     }
 }
 

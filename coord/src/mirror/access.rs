@@ -8,10 +8,12 @@ use std::convert::Infallible;
 
 use super::acls::{self, Acls, PLACEHOLDER, Transfer};
 use crate::config::ROLE_DIVERGED;
-use crate::metadata::MetadataImage;
 use crate::metadata::decide::create_acls;
-use crate::metadata::decide::mirrors::{AccessChange, diverged_topic_name};
+use crate::metadata::decide::mirrors::{
+    AccessChange, acls_of_other_topics, diverged_acls, diverged_topic_name,
+};
 use crate::metadata::mirror::{AccessScope, CopiedEntry, Mirror, Problem, ProblemKind};
+use crate::metadata::{MetadataImage, TopicImage};
 use crate::security::acl::{AclBinding, PatternType, Permission, ResourceType};
 use crate::security::quotas::{QuotaEntity, QuotaKey};
 
@@ -68,17 +70,27 @@ pub fn follow_acls(image: &MetadataImage, mirror: Option<&Mirror>, source: &AclS
         }
         AccessScope::Cluster => source.acls.clone(),
     };
-    // The records that a resync has saved stay as protected as their topic.
+    // A new grant must not open this cluster's own topics, so it is limited to the copies.
     let index = acls::index(&source.acls);
+    let is_copy =
+        |topic: &TopicImage| source.topics.contains(&*topic.name) || orphans.contains(&&*topic.name);
+    let mut too_wide = acls_of_other_topics(image, &index, &is_copy);
+    too_wide.retain(|acl| acl.permission == Permission::Allow && !local.contains(acl) && desired.remove(acl));
+    desired.extend(acls::narrowed(&too_wide, &live));
+    if let Some(first) = too_wide.first() {
+        let text = format!(
+            "Grants that would also apply to this cluster's own topics ({}, such as {}) are copied only for the \
+             mirrored topics.",
+            too_wide.len(),
+            acls::text(first)
+        );
+        plan.problems.push(Problem::new(ProblemKind::Notice, "", text));
+    }
+    // The records that a resync has saved stay as protected as their topic.
     for topic in live.iter().filter_map(|name| image.topic(name)) {
-        let name = diverged_topic_name(topic);
-        if image.topic(&name).is_some_and(|saved| saved.mirror_role() == Some(ROLE_DIVERGED)) {
-            let renamed = |acl: &AclBinding| AclBinding {
-                resource_name: name.clone(),
-                pattern_type: PatternType::Literal,
-                ..acl.clone()
-            };
-            desired.extend(index.for_resource(ResourceType::Topic, &topic.name).map(renamed));
+        let saved = image.topic(&diverged_topic_name(topic));
+        if saved.is_some_and(|saved| saved.mirror_role() == Some(ROLE_DIVERGED)) {
+            desired.extend(diverged_acls(&index, topic).into_iter().map(|(acl, _)| acl));
         }
     }
     let is_revoked = |acl: &&AclBinding| !desired.contains(acl) && !source.acls.contains(acl);

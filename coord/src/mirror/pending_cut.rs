@@ -108,7 +108,6 @@ impl PendingCut {
         self.copied_before.as_ref().is_none_or(|copied| {
             let copied = copied.get(&status.id).copied().unwrap_or(Offset::ZERO);
             status.gap_end.min(end.offset) <= copied.max(end.log_start)
-                && status.log_start_offset <= end.log_start
         })
     }
 }

@@ -45,7 +45,7 @@ pub struct OffsetWrite {
     /// mirror's earlier phases.
     pub metadata_offset: i64,
     pub groups: Vec<GroupOffsets>,
-    /// Set for the last write of a stopping mirror.
+    /// Set for the last write of a stopping mirror, and after a resync.
     pub switch: Option<SwitchOffsets>,
 }
 wire_struct!(OffsetWrite: mirror, metadata_offset, groups, switch);

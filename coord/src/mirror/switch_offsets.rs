@@ -22,13 +22,13 @@ impl SwitchOffsets {
     /// The changes to `stored` offsets that the `installed` offsets of the cut do not replace.
     ///
     /// A mirrored group loses them in the topics of the cut, because they were committed after it. All others
-    /// are limited to the log ends. A group is not mirrored if it is not selected, or if it has members here
-    /// and is not in the cut.
+    /// are limited to the log ends. A group is mirrored if it is in the cut, or if it has got copied offsets since
+    /// and has no members here.
     pub fn corrections(
         &self,
         mut stored: Vec<GroupOffsets>,
         installed: &[GroupOffsets],
-        is_selected: &dyn Fn(&str) -> bool,
+        is_copied: &dyn Fn(&str) -> bool,
     ) -> Vec<GroupOffsets> {
         let installed: BTreeMap<_, _> = installed.iter().map(|group| (&group.group, group)).collect();
         let cut_topics: BTreeSet<_> = self.cut_topics.iter().collect();
@@ -37,7 +37,7 @@ impl SwitchOffsets {
                 installed.get(&group.group).filter(|other| other.is_share_group == group.is_share_group);
             let replaced: BTreeSet<_> =
                 in_cut.iter().flat_map(|other| &other.offsets).map(|other| other.id).collect();
-            let is_mirrored = in_cut.is_some() || !group.has_members && is_selected(&group.group);
+            let is_mirrored = in_cut.is_some() || !group.has_members && is_copied(&group.group);
             group.offsets.retain_mut(|CommittedOffset { id, offset, .. }| {
                 let limit = match is_mirrored && cut_topics.contains(&id.topic_id) {
                     true => Some(REMOVED_OFFSET),

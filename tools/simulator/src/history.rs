@@ -30,6 +30,10 @@ pub(crate) struct Rewind {
 }
 
 impl Rewind {
+    pub(super) fn discards(&self, batch: &StoredBatch) -> bool {
+        batch.span.leader_epoch < self.epoch && batch.span.base_offset >= self.end
+    }
+
     /// Whether a log still has discarded batches.
     pub(super) fn is_pending_in(&self, content: &LogContent) -> bool {
         content.batches_from(self.end).first().is_some_and(|batch| batch.span.leader_epoch < self.epoch)

@@ -396,7 +396,10 @@ impl Oracle {
     ) {
         self.check_fetch(id, position, batches);
         self.count("aborted transactions fetched", aborted.len() as u64);
-        if let Err(text) = self.transactions.check_delivery(id, batches, aborted) {
+        // A follower that has yet to truncate knows other outcomes than the history.
+        let mut rewinds = self.histories.get(&id).into_iter().flat_map(|history| &history.rewinds);
+        let is_outdated = rewinds.any(|rewind| batches.iter().any(|batch| rewind.discards(batch)));
+        if !is_outdated && let Err(text) = self.transactions.check_delivery(id, batches, aborted) {
             self.fail(Some(id), format!("fetch at {position}: {text}"));
         }
     }
@@ -490,8 +493,10 @@ impl Oracle {
         let history = self.histories.entry(id).or_default();
         let requested_log_start = history.requested_log_start;
         // Chunks omit the placeholders with which a mirror fills gaps.
-        let mut skipped =
-            history.batches_from(requested_log_start).iter().take_while(|batch| batch.span.base_offset < start);
+        let mut skipped = history
+            .batches_from(requested_log_start)
+            .iter()
+            .take_while(|batch| batch.span.base_offset < start);
         let skips_records = start > requested_log_start
             && (start > history.end() || skipped.any(|batch| !batch.view().is_placeholder()));
         self.count("positions out of range", 1);

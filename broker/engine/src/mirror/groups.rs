@@ -5,24 +5,28 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::sync::Arc;
 
+use broker_runtime::budget::Charge;
 use broker_runtime::join_all;
 use coord::config::ROLE_COPY;
 use coord::group::offsets::ImportProgress;
 use coord::group::{GroupCoordinator, GroupReply};
 use coord::metadata::MetadataImage;
-use coord::metadata::mirror::{Cut, CutEnd, GroupOffsets, PartitionState, Phase, Problem, ProblemKind};
+use coord::metadata::decide::mirrors::Progress;
+use coord::metadata::mirror::{
+    CopiedEntry, Cut, CutEnd, GroupOffsets, Mirror, PartitionState, Phase, Problem, ProblemKind,
+};
 use coord::mirror::groups::to_local;
 use coord::mirror::{OffsetWrite, PartitionStatus, Selection, Step, StepReport, SwitchOffsets};
 use coord::names::GROUP_METADATA_TOPIC;
 use coord::planted::PlantedBug;
 use protocol::ErrorCode;
 use protocol::partitioner::partition_of_group;
-use storage::{PartitionId, TopicIdPartition};
+use storage::{Offset, PartitionId, TopicIdPartition};
 
 use super::MirrorHost;
 use super::cuts::capture::coordinator_position;
 use super::cuts::partition_ids;
-use super::source::{Source, SourceError};
+use super::source::{Source, SourceError, SourceGroups};
 use super::steps;
 use crate::coordinators::operations;
 use crate::remote::backup::steps::{active_brokers, reaches_metadata};
@@ -31,50 +35,91 @@ const LOGGER: &str = "broker::mirror";
 /// The number of passes after which all offsets are sent again, in case they were changed here.
 const FULL_PASS_INTERVAL: u32 = 60;
 
+/// The source's offsets may take this fraction (1/n) of the budget.
+const BUDGET_DIVISOR: u64 = 16;
+/// How many copies of them are in memory at a time.
+const COPIES: usize = 4;
+
+/// The limit of the source's group offsets.
+pub(super) fn bytes_max(host: &impl MirrorHost) -> usize {
+    (host.fetch_budget().total_bytes() / BUDGET_DIVISOR) as usize
+}
+
+pub(super) fn charge(host: &impl MirrorHost, groups: &[GroupOffsets]) -> Charge {
+    let mut charge = host.fetch_budget().charge();
+    charge.set(COPIES * groups.iter().map(GroupOffsets::bytes).sum::<usize>());
+    charge
+}
+
 /// Copies the offsets of one mirror.
 #[derive(Default)]
 pub(super) struct Copier {
     /// The offsets that the coordinators have confirmed, by group.
     written: BTreeMap<String, GroupOffsets>,
     passes: u32,
+    charge: Option<Charge>,
 }
 
 impl Copier {
-    /// Writes the offsets that have changed, limited to the high watermarks in `status`.
+    /// Writes the offsets that have changed, limited to the high watermarks in `status`. `advance` commits a step
+    /// of the mirror.
     pub(super) async fn copy<H: MirrorHost>(
         &mut self,
         host: &Rc<H>,
         name: &str,
         source: &dyn Source,
         status: &[PartitionStatus],
+        advance: impl AsyncFn(Progress) -> bool,
     ) -> Result<Vec<Problem>, SourceError> {
-        let source_groups = source.groups().await?;
+        let mut problems = BTreeSet::new();
+        let ends =
+            host.image().mirrors().get(name).map(|mirror| mirror.replaced_offsets()).unwrap_or_default();
+        if !ends.is_empty() {
+            self.written.clear();
+            match rewind(host, name, ends.clone()).await {
+                true => _ = advance(Progress::OffsetsRewound(ends)).await,
+                false => _ = problems.insert(write_problem("a group coordinator is unavailable")),
+            }
+        }
+        let SourceGroups { offsets: source_groups, denied } = source.groups(bytes_max(&**host)).await?;
+        self.charge = Some(charge(&**host, &source_groups));
+        problems.extend(
+            denied.iter().map(|group| rejection_problem(group, ErrorCode::GROUP_AUTHORIZATION_FAILED)),
+        );
         let Some(mirror) = host.image().mirrors().get(name).cloned() else { return Ok(Vec::new()) };
         let selection = Selection::new(&mirror.status.definition).map_err(SourceError::Misconfigured)?;
         // In any other state, the source's offsets may refer to other records.
-        let is_copying =
-            |id| mirror.partition(id).is_some_and(|partition| partition.state == PartitionState::Copying);
+        let is_copying = |id| {
+            mirror
+                .partition(id)
+                .is_some_and(|it| it.state == PartitionState::Copying && it.replaced_from.is_none())
+        };
         let ends: BTreeMap<_, _> = status
             .iter()
             .filter(|status| is_copying(status.id))
             .map(|status| (status.id, status.high_watermark))
             .collect();
         let is_unclamped = host.controller_config().planted.has(PlantedBug::CopiedOffsetsNotClamped);
-        let end = |id| if is_unclamped { Some(storage::Offset(i64::MAX)) } else { ends.get(&id).copied() };
+        let end = |id| if is_unclamped { Some(Offset(i64::MAX)) } else { ends.get(&id).copied() };
         let mut groups = to_local(&mirror, &selection, &source_groups, &end);
         self.passes = (self.passes + 1) % FULL_PASS_INTERVAL;
         if self.passes == 0 {
             self.written.clear();
         }
+        drop(source_groups);
         groups.retain(|group| self.written.get(&group.group) != Some(group));
-        if groups.is_empty() || !mirror.status.phase.is_copying() {
-            return Ok(Vec::new());
+        let new = new_groups(&mirror, &groups);
+        if groups.is_empty()
+            || !mirror.status.phase.is_copying()
+            || !new.is_empty() && !advance(Progress::NewGroups(new)).await
+        {
+            return Ok(problems.into_iter().collect());
         }
         for group in &groups {
             self.written.remove(&group.group);
         }
         let report = write(host, name, groups.clone(), None).await;
-        let (image, mut problems) = (host.image(), BTreeSet::new());
+        let image = host.image();
         for group in groups {
             if let Some(code) = report.rejected_groups.get(&group.group) {
                 problems.insert(rejection_problem(&group.group, ErrorCode(*code)));
@@ -84,15 +129,37 @@ impl Copier {
                 self.written.insert(group.group.clone(), group);
             } else {
                 let cause = report.error.as_deref().unwrap_or("a group coordinator is unavailable");
-                problems.insert(Problem::new(
-                    ProblemKind::Sync,
-                    "",
-                    format!("Cannot write group offsets: {cause}."),
-                ));
+                problems.insert(write_problem(cause));
             }
         }
         Ok(problems.into_iter().collect())
     }
+}
+
+/// The groups that are neither in the mirror's cut, if it has one, nor recorded as copied.
+fn new_groups(mirror: &Mirror, groups: &[GroupOffsets]) -> Vec<String> {
+    let Some(cut) = &mirror.cut else { return Vec::new() };
+    let names = groups.iter().map(|group| group.group.clone());
+    names
+        .filter(|name| cut.groups.binary_search_by(|known| known.group.cmp(name)).is_err())
+        .filter(|name| !mirror.copied.contains(&CopiedEntry::Group(name.clone())))
+        .collect()
+}
+
+/// Lowers the offsets of all groups to `ends`, so that none skips the records that a resync has replaced. Returns
+/// false if it must be repeated.
+async fn rewind<H: MirrorHost>(host: &Rc<H>, name: &str, ends: BTreeMap<TopicIdPartition, Offset>) -> bool {
+    if host.image().topic(GROUP_METADATA_TOPIC).is_none() {
+        return true;
+    }
+    let report = write(host, name, Vec::new(), Some(SwitchOffsets { ends, cut_topics: Vec::new() })).await;
+    let image = host.image();
+    let is_settled = |id| report.current(&image, id).is_some();
+    image.topic(GROUP_METADATA_TOPIC).is_some_and(|topic| partition_ids(topic).all(is_settled))
+}
+
+fn write_problem(cause: &str) -> Problem {
+    Problem::new(ProblemKind::Sync, "", format!("Cannot write group offsets: {cause}."))
 }
 
 fn rejection_problem(group: &str, code: ErrorCode) -> Problem {
@@ -102,6 +169,9 @@ fn rejection_problem(group: &str, code: ErrorCode) -> Problem {
             ProblemKind::Sync,
             "it is a share group in only one of the clusters. Delete it here, or exclude it",
         ),
+        ErrorCode::GROUP_AUTHORIZATION_FAILED => {
+            (ProblemKind::Sync, "the source denies describing it. Grant DESCRIBE on it, or exclude it")
+        }
         ErrorCode::INVALID_GROUP_ID => (ProblemKind::Sync, "its id is too long. Exclude it"),
         _ => (
             ProblemKind::Sync,
@@ -133,7 +203,7 @@ pub(super) async fn finish<H: MirrorHost>(host: &Rc<H>, name: &str, cut: Option<
     }
     for (id, partition) in mirror.partitions() {
         if let PartitionState::Stopped(fork) = partition.state
-            && fork.offset >= storage::Offset::ZERO
+            && fork.offset >= Offset::ZERO
         {
             // A new leader's high watermark may be behind.
             switch.ends.entry(id).and_modify(|end| *end = fork.offset.max(*end)).or_insert(fork.offset);
@@ -147,6 +217,9 @@ pub(super) async fn finish<H: MirrorHost>(host: &Rc<H>, name: &str, cut: Option<
         let end = |id| Some(cut.end(mirror.source_id(id)?).filter(|end| *end != CutEnd::UNKNOWN)?.offset);
         groups = to_local(&mirror, &selection, &cut.groups, &end);
         switch.ends.extend(mirror.partitions().filter_map(|(id, _)| Some((id, end(id)?))));
+    }
+    for (id, replaced_from) in mirror.replaced_offsets() {
+        switch.ends.entry(id).and_modify(|end| *end = replaced_from.min(*end)).or_insert(replaced_from);
     }
     if groups.is_empty() && host.image().topic(GROUP_METADATA_TOPIC).is_none() {
         return true;
@@ -262,12 +335,12 @@ fn changes(
     let mirror = image.mirrors().get(&write.mirror)?;
     match &write.switch {
         None if mirror.status.phase.is_copying() => {}
-        Some(switch) if matches!(mirror.status.phase, Phase::Stopping(_)) => {
-            let selection = Selection::new(&mirror.status.definition).ok();
-            let is_selected =
-                |id: &str| selection.as_ref().is_some_and(|selection| selection.includes_group(id));
+        Some(switch)
+            if matches!(mirror.status.phase, Phase::Stopping(_)) || is_due_rewind(mirror, switch) =>
+        {
+            let is_copied = |id: &str| mirror.copied.contains(&CopiedEntry::Group(id.to_owned()));
             let stored = coordinator.export_offsets(image, &BTreeSet::new());
-            groups.extend(switch.corrections(stored, &groups, &is_selected));
+            groups.extend(switch.corrections(stored, &groups, &is_copied));
         }
         _ => return None,
     }
@@ -280,4 +353,11 @@ fn changes(
         !group.offsets.is_empty()
     });
     Some(groups)
+}
+
+/// Whether `switch` comes from [`rewind`], and is not a delayed one.
+fn is_due_rewind(mirror: &Mirror, switch: &SwitchOffsets) -> bool {
+    let is_due =
+        |(id, end): (&_, &Offset)| mirror.partition(*id).is_some_and(|it| it.replaced_from == Some(*end));
+    mirror.status.phase.is_copying() && switch.cut_topics.is_empty() && switch.ends.iter().all(is_due)
 }

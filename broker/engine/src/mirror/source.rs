@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use coord::metadata::mirror::{Cut, GroupOffsets};
+use coord::metadata::mirror::{CopiedEntry, Cut, GroupOffsets};
 use coord::security::AclBinding;
 use coord::security::quotas::{QuotaEntity, QuotaKey};
 use futures::future::LocalBoxFuture;
@@ -16,6 +16,10 @@ use protocol::ErrorCode;
 use protocol::messages::alter_mirror::AlterMirrorRequest;
 use storage::{LeaderEpoch, Offset, TopicIdPartition};
 use uuid::Uuid;
+
+/// The advice for a source that has another cluster id.
+pub const RESTORED_SOURCE: &str =
+    "if the source was restored from a backup, pass its location to 'brokerctl mirror update'";
 
 pub type SourceFuture<'a, T> = LocalBoxFuture<'a, Result<T, SourceError>>;
 
@@ -64,8 +68,8 @@ pub trait Source {
     /// The effective configs of topics, by name.
     fn topic_configs(&self, topics: Vec<String>) -> SourceFuture<'_, PerPartition<Vec<SourceConfig>>>;
 
-    /// The offsets of the groups that the mirror's definition selects.
-    fn groups(&self) -> SourceFuture<'_, Vec<GroupOffsets>>;
+    /// The groups that the mirror's definition selects. Fails if their offsets exceed `max_bytes`.
+    fn groups(&self, max_bytes: usize) -> SourceFuture<'_, SourceGroups>;
 
     /// The ACLs; `None` if the source has no authorizer.
     fn acls(&self) -> SourceFuture<'_, Option<Vec<AclBinding>>>;
@@ -79,8 +83,9 @@ pub trait Source {
     /// the source has no such log.
     fn schema_log(&self, offset: Offset) -> SourceFuture<'_, Option<(Bytes, Offset)>>;
 
-    /// A recent cut of all topics and groups that the mirror may read. A fresh one is taken after this call.
-    fn cut(&self, is_fresh: bool) -> SourceFuture<'_, Cut>;
+    /// A cut of all topics and groups that the mirror may read, taken after this call. Fails if its group offsets
+    /// exceed `max_bytes`.
+    fn cut(&self, max_bytes: usize) -> SourceFuture<'_, Cut>;
 
     /// The source's own mirror of this name.
     fn peer_mirror(&self, name: String) -> SourceFuture<'_, Option<PeerMirror>>;
@@ -129,6 +134,23 @@ pub struct FetchedPartition {
 pub struct SourceCluster {
     pub cluster_id: String,
     pub topics: Vec<SourceTopic>,
+    /// For a bucket: the time of its newest restore point, and the interval between points.
+    pub point_ms: Option<(i64, i64)>,
+}
+
+#[derive(Debug, Clone, Default)]
+pub struct SourceGroups {
+    pub offsets: Vec<GroupOffsets>,
+    /// The groups that the mirror may not describe.
+    pub denied: Vec<String>,
+}
+
+/// Says that group offsets exceed the limit that [`Source::groups`] or [`Source::cut`] was given.
+pub fn too_many_offsets(max_bytes: usize) -> String {
+    format!(
+        "the source's group offsets exceed {} KiB. Raise the setting memory in the mirror's cluster, or deny the mirror's user DESCRIBE on large groups and exclude them",
+        max_bytes >> 10
+    )
 }
 
 #[derive(Debug, Clone)]
@@ -155,6 +177,9 @@ pub use coord::mirror::SourceConfig;
 pub struct PeerMirror {
     pub state: String,
     pub switch: String,
+    pub keeps_source: bool,
+    /// The ACLs and quotas that it has copied.
+    pub copied: Vec<CopiedEntry>,
     pub generation: i64,
     pub producer_id_key: i64,
     pub source_cluster_id: String,

@@ -36,7 +36,13 @@ pub async fn status<H: MirrorHost>(host: &Rc<H>, mirror: &str) -> Vec<PartitionS
     for (node, report) in nodes.into_iter().zip(reports) {
         let is_leader =
             |status: &PartitionStatus| image.partition(status.id).is_some_and(|state| state.leader == node);
-        partitions.extend(report.partitions.into_iter().filter(is_leader));
+        for mut status in report.partitions.into_iter().filter(is_leader) {
+            // A missing file or route may affect only this node.
+            if let Some(problem) = status.problem.as_mut().filter(|problem| problem.topic.is_empty()) {
+                problem.message = format!("broker {node}: {}", problem.message);
+            }
+            partitions.push(status);
+        }
     }
     partitions.sort_by_key(|status| status.id);
     partitions

@@ -53,6 +53,12 @@ fn check_not_mirrored(
             };
             mirror.copied.contains(&CopiedEntry::SchemaContext(context.to_owned()))
         };
+        if mirror.status.phase == Phase::Fenced && !records.is_empty() {
+            return Err(Code::NotPermitted.with_message(format!(
+                "The schemas are read-only, because mirror {} has switched to another cluster. Change them there.",
+                mirror.name
+            )));
+        }
         if records.iter().any(is_owned) && !(is_deletion && mirror.status.phase == Phase::Paused) {
             return Err(Code::NotPermitted.with_message(format!(
                 "The schemas are read-only while mirror {} copies them. Change them in its source.",

@@ -17,6 +17,17 @@ fn await_unhealthy(broker: &RunningBroker, kind: &str) -> String {
     message
 }
 
+/// Waits for a complete restore point that has all earlier records.
+fn await_restore_point(broker: &RunningBroker) {
+    let since_ms = now_ms();
+    wait_until(|| {
+        let points = json(broker, "cluster restore-points");
+        let is_later =
+            |point: &Value| point["complete"] == true && point["time_ms"].as_i64() > Some(since_ms + 1000);
+        points.as_array().expect("a list").iter().any(is_later)
+    });
+}
+
 #[test]
 fn a_source_that_returns_after_a_failover_is_fenced_and_fails_back_without_losing_its_records() {
     let (mut east, mut west) = mirrored_pair();
@@ -50,7 +61,11 @@ fn two_writable_clusters_fail_the_health_check_until_one_fails_back() {
     await_unhealthy(&west, "both_writable");
     run(&west, "cluster --wait 45");
 
-    run(&east, &format!("mirror failback dr --from {} --wait 45", west.kafka));
+    let failback = format!("mirror failback dr --from {} --wait 45", west.kafka);
+    assert_has(&error_of(&east, &failback), &["as in a drill", "'brokerctl mirror failover dr' there"]);
+    run(&west, "mirror failover dr");
+    assert_has(&await_unhealthy(&east, "not_writable"), &["'brokerctl mirror failback dr"]);
+    run(&east, &failback);
     await_copied(&east, &west, "t");
     assert_eq!(run(&east, "consume t"), numbers(1..=3) + "west\n");
     assert_eq!(run(&east, "consume t.diverged"), "east\n");
@@ -78,6 +93,67 @@ fn records_that_the_source_has_lost_are_kept_and_saved_by_a_resync() {
     assert_eq!(run(&target, "consume t"), numbers(1..=5));
     assert_eq!(run(&target, "consume t.diverged"), "lost\n");
     await_mirror(&target, |_| try_brokerctl(&target, "cluster --check", "").is_ok());
+}
+
+#[test]
+fn a_replaced_record_is_found_although_the_source_has_compacted_the_end_of_the_copy() {
+    let (mut source, mut target) = (Site::start(&["log_cleaner_backoff_ms=50"]), Site::start(&[]));
+    run(&source, "topic create t --config cleanup.policy=compact");
+    brokerctl(&source, "produce t -K :", "a:common\n");
+    create(&target, &source, "");
+    source.snapshot();
+    for record in ["b:lost\n", "c:lost\n"] {
+        brokerctl(&source, "produce t -K :", record);
+    }
+    await_copied(&target, &source, "t");
+    target.kill();
+    source.roll_back();
+    run(&source, "topic alter t --set max.compaction.lag.ms=1");
+    for record in ["d:new\n", "hot:1\n", "hot:2\n"] {
+        brokerctl(&source, "produce t -K :", record);
+    }
+    wait_until(|| run(&source, "consume t") == "common\nnew\n2\n");
+    target.restart();
+    assert_has(&await_unhealthy(&target, "diverged"), &["offset 1"]);
+    assert_eq!(describe(&target)["lag"], Value::Null);
+}
+
+#[test]
+fn a_promotion_that_cannot_complete_does_not_fence_the_source() {
+    let (source, target) = mirrored_pair();
+    run(&source, "topic create gone");
+    await_copied(&target, &source, "gone");
+    let wrong = format!("mirror promote dr --reverse-from {} --dry-run", source.kafka);
+    assert_has(&error_of(&target, &wrong), &["not to this one"]);
+    run(&target, "mirror pause dr");
+    run(&source, "topic delete gone --yes");
+    run(&target, "mirror resume dr");
+    // The command is rejected only if the mirror has already noticed.
+    if try_brokerctl(&target, "mirror promote dr --no-wait", "").is_ok() {
+        assert_has(&await_problem(&target, "notice"), &["gone is deleted in the source"]);
+        assert!(!is_read_only(&source, "t"));
+        run(&target, "mirror resume dr");
+        await_state(&target, "mirroring");
+    }
+    await_problem(&target, "source_topic_gone");
+    assert_has(&error_of(&target, "mirror promote dr --dry-run"), &["gone was deleted"]);
+    run(&target, "mirror pause dr");
+    assert_has(&error_of(&target, "cluster --check"), &["gone was deleted"]);
+}
+
+#[test]
+fn clusters_that_mirror_each_other_after_a_restored_disk_fail_the_health_check() {
+    let (east, mut west) = mirrored_pair();
+    west.snapshot();
+    run(&west, &format!("mirror promote dr --reverse-from {} --wait 45", west.kafka));
+    await_state(&east, "mirroring");
+    west.roll_back();
+    assert_has(&await_unhealthy(&west, "not_writable"), &["'brokerctl mirror failover dr'"]);
+    await_unhealthy(&east, "not_writable");
+    run(&east, "mirror failover dr --wait 45");
+    brokerctl(&east, "produce t", "4\n");
+    await_copied(&west, &east, "t");
+    assert_eq!(run(&west, "consume t"), numbers(1..=4));
 }
 
 #[test]
@@ -144,13 +220,7 @@ fn a_standby_that_is_restored_from_a_backup_is_paused_until_it_is_resumed() {
     brokerctl(&source, "produce t", &numbers(1..=3));
     create(&standby, &source, "");
     await_copied(&standby, &source, "t");
-    let copied_ms = now_ms();
-    wait_until(|| {
-        let points = json(&standby, "cluster restore-points");
-        let is_later =
-            |point: &Value| point["complete"] == true && point["time_ms"].as_i64() > Some(copied_ms + 1000);
-        points.as_array().expect("a list").iter().any(is_later)
-    });
+    await_restore_point(&standby);
     standby.kill();
     brokerctl(&source, "produce t", "4\n");
 
@@ -162,4 +232,28 @@ fn a_standby_that_is_restored_from_a_backup_is_paused_until_it_is_resumed() {
     run(&restored, "mirror resume dr");
     await_copied(&restored, &source, "t");
     assert_eq!(run(&restored, "consume t"), numbers(1..=4));
+}
+
+#[test]
+fn a_mirror_continues_with_a_source_that_is_restored_from_a_backup() {
+    let bucket = tempfile::tempdir().expect("a directory");
+    let url = format!("file://{}", bucket.path().display());
+    let settings =
+        [&format!("remote_url={url}"), "restore_point_interval_ms=200", "remote_tier_all_topics=true"];
+    let (mut source, standby) = (Site::start(&settings), Site::start(&[]));
+    run(&source, "topic create t");
+    brokerctl(&source, "produce t", &numbers(1..=3));
+    create(&standby, &source, "");
+    await_copied(&standby, &source, "t");
+    await_restore_point(&source);
+    source.kill();
+
+    let restored = Site::start(&settings);
+    let update = format!("mirror update dr --from {}", restored.kafka);
+    assert_has(&error_of(&standby, &update), &["another cluster"]);
+    run(&restored, &format!("cluster restore {url} --force"));
+    assert_has(&run(&standby, &update), &["which was restored from"]);
+    brokerctl(&restored, "produce t", "4\n");
+    await_copied(&standby, &restored, "t");
+    assert_eq!(run(&standby, "consume t"), numbers(1..=4));
 }

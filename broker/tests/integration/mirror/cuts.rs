@@ -13,7 +13,7 @@ use crate::harness::cluster::RunningCluster;
 use crate::transactions::producer::{Producer, Protocol, committed_values};
 
 fn take_cut(client: &mut Client) -> Cut {
-    let (request, mut cut) = (TakeCutRequest { is_fresh: true, ..Default::default() }, None);
+    let (request, mut cut) = (TakeCutRequest::default(), None);
     wait_until(|| {
         cut = client.call(&request, 0, |response| Cut::from_bytes(&response.cut).ok());
         cut.is_some()
@@ -115,19 +115,46 @@ fn a_consistent_failover_installs_the_offsets_of_its_cut() {
     process(&mut producer, &mut client, 1);
     assert!(producer.end(&mut client, true).is_none());
     process(&mut producer, &mut client, 2);
-    create(&target, &source, "--exclude-group local");
+    create(&target, &source, "");
     await_cut(&target, 0);
     source.kill();
     run(&target, "mirror pause dr");
-    for (group, offset) in [("g", 3), ("later", 2), ("local", 2)] {
+    for (group, offset) in [("g", 3), ("local", 2)] {
         reset(&target, group, offset);
     }
 
     run(&target, "mirror failover dr --consistent");
-    assert_eq!(["g", "later", "local"].map(|group| offset_of(&target, group)), [Some(1), None, Some(2)]);
+    assert_eq!(["g", "local"].map(|group| offset_of(&target, group)), [Some(1), Some(2)]);
     for partition in 0..2 {
         assert_eq!(committed_values(&mut Client::new(&target), partition), ["1"]);
     }
+}
+
+#[test]
+fn the_end_of_a_drill_rewinds_the_groups_that_have_read_its_records() {
+    let (source, target) = super::commands::mirrored_pair();
+    run(&target, "mirror failover dr --keep-source --wait 45");
+    brokerctl(&target, "produce t", "drill\ndrill\n");
+    run(&target, "consume t --group local");
+    brokerctl(&source, "produce t", &numbers(4..=6));
+    run(&target, "mirror failback dr --wait 45");
+    await_copied(&target, &source, "t");
+    wait_until(|| offset_of(&target, "local") == Some(3));
+    run(&target, "mirror promote dr --wait 45");
+    assert_eq!(run(&target, "consume t --group local"), numbers(4..=6));
+}
+
+#[test]
+fn a_cut_whose_offsets_exceed_the_limit_is_not_sent() {
+    let source = Site::start(&[]);
+    run(&source, "topic create t");
+    reset(&source, "g", 0);
+    let request = TakeCutRequest { offset_bytes_max: 10, ..Default::default() };
+    wait_until(|| {
+        let message =
+            Client::new(&source).call(&request, 0, |it| it.error_message.map(|text| text.to_string()));
+        message.is_some_and(|message| message.contains("Raise the setting memory"))
+    });
 }
 
 #[test]

@@ -17,7 +17,14 @@ fn fork(east: &RunningBroker, topics: &[&str]) -> Site {
     west
 }
 
+/// Lets the west fence the east.
+fn take_over(east: &RunningBroker, west: &RunningBroker) {
+    run(west, "mirror failover dr");
+    await_state(east, "fenced");
+}
+
 fn fail_back(east: &RunningBroker, west: &RunningBroker) {
+    take_over(east, west);
     run(east, &format!("mirror failback dr --from {} --wait 45", west.kafka));
 }
 
@@ -144,7 +151,10 @@ fn a_log_stays_whole_while_another_topic_has_the_name_for_its_suffix() {
     let west = fork(&east, &["t"]);
     run(&east, "topic create t.diverged");
     brokerctl(&east, "produce t", "east\n");
-    run(&east, &format!("mirror failback dr --from {} --no-wait", west.kafka));
+    take_over(&east, &west);
+    let failback = format!("mirror failback dr --from {} --no-wait", west.kafka);
+    assert_has(&run(&east, &format!("{failback} --dry-run")), &["t.diverged was not created by a mirror"]);
+    run(&east, &failback);
     assert_has(&await_problem(&east, "diverged"), &["keeps its records", "t.diverged", "exists"]);
     assert_eq!(run(&east, "consume t") + &run(&east, "consume t.diverged"), "common\neast\n");
 

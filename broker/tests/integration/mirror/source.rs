@@ -145,7 +145,7 @@ fn a_cut_has_only_the_topics_and_groups_that_the_client_may_access() {
         (ResourceType::Group, Operation::Describe, "visible"),
     ];
     operator.add_acls(&granted.map(|permission| anonymous_acl(&permission))).expect("added");
-    let (request, mut cut) = (TakeCutRequest { is_fresh: true, ..Default::default() }, None);
+    let (request, mut cut) = (TakeCutRequest::default(), None);
     wait_until(|| {
         cut = Client::new(&source).call(&request, 0, |response| Cut::from_bytes(&response.cut).ok());
         cut.is_some()

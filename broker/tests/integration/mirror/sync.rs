@@ -84,6 +84,45 @@ fn acls_precede_records_and_outlive_the_source_topic() {
 }
 
 #[test]
+fn revocations_and_quotas_reach_the_former_source_after_a_promotion() {
+    let (east, west) = (Site::start(&AUTHORIZER), Site::start(&AUTHORIZER));
+    run(&east, "topic create orders");
+    for user in ["ann", "bob"] {
+        run(&east, &format!("acl add User:{user} --topic orders --operation read"));
+    }
+    run(&east, "quota set --user ann producer_byte_rate=123456");
+    create(&west, &east, "");
+    run(&west, &format!("mirror promote dr --reverse-from {} --wait 45", west.kafka));
+    run(&west, "acl remove User:bob --topic orders --operation read");
+    run(&west, "quota set --user ann producer_byte_rate=654321");
+    wait_until(|| run(&east, "quota list").contains("654321"));
+    assert_eq!(acls(&east), ["User:ann orders"]);
+}
+
+#[test]
+fn copied_grants_open_neither_local_topics_nor_the_saved_records_of_another_topic() {
+    let (source, target) = (Site::start(&AUTHORIZER), Site::start(&AUTHORIZER));
+    run(&source, "topic create orders");
+    run(&target, "topic create own");
+    for (user, topic) in [("ann", "o*"), ("bob", "own"), ("eve", "orders.*")] {
+        run(&source, &format!("acl add User:{user} --topic {topic} --operation read"));
+    }
+    create(&target, &source, "");
+    await_copied(&target, &source, "orders");
+    assert_eq!(acls(&target), ["User:ann orders", "User:eve orders."]);
+
+    run(&target, "mirror failover dr --keep-source --wait 45");
+    brokerctl(&target, "produce orders", "secret\n");
+    run(&target, "mirror failback dr --wait 45");
+    let listed = json(&target, "acl list");
+    let saved =
+        listed.as_array().expect("a list").iter().filter(|acl| acl["resource_name"] == "orders.diverged");
+    let text =
+        |acl: &Value| format!("{} {}", acl["principal"], acl["permission"]).replace('"', "").to_lowercase();
+    assert_eq!(saved.map(text).collect::<Vec<_>>(), ["user:ann allow", "user:eve deny"]);
+}
+
+#[test]
 fn a_protected_topic_is_copied_to_a_cluster_without_an_authorizer_only_with_the_no_access_flag() {
     let (source, target) = (Site::start(&AUTHORIZER), Site::start(&[]));
     run(&source, "topic create payroll");
@@ -113,6 +152,13 @@ fn schemas_keep_their_ids_and_are_read_only_until_a_failover() {
     run(&target, &format!("mirror failover {MIRROR}"));
     register(&target, "c", "long").expect("writable");
     assert!(schema_id(&target, "c") > Some(100_003));
+}
+
+#[test]
+fn a_fenced_cluster_rejects_schemas() {
+    let (source, target) = super::commands::mirrored_pair();
+    run(&target, "mirror promote dr --wait 45");
+    assert!(register(&source, "a", "string").expect_err("read-only").1.contains("mirror dr"));
 }
 
 #[test]

@@ -34,7 +34,7 @@ pub enum MirrorChange {
     Topic(Uuid, Option<Arc<MirrorTopic>>),
     Partition(TopicIdPartition, MirrorPartition),
     Cut(Option<Arc<Cut>>),
-    /// Whether the mirror owns an ACL, a quota or a schema context.
+    /// Whether the mirror owns an entry.
     Copied(CopiedEntry, bool),
     Problems(Vec<Problem>),
 }
@@ -53,9 +53,21 @@ pub enum CopiedEntry {
     Quota(QuotaEntity, QuotaKey),
     /// A context of the schema registry, by its prefix. Only the mirror changes it.
     SchemaContext(String),
+    /// A group that has copied offsets, but is not in the cut. A return to that cut removes them.
+    Group(String),
 }
 
-/// A u8 for the kind, and a context's prefix or the bytes of the security record that would remove the entry.
+/// What a mirror has copied, for the former source's failback.
+pub struct CopiedEntries {
+    pub entries: Vec<CopiedEntry>,
+}
+wire_struct!(CopiedEntries: entries);
+
+impl Document for CopiedEntries {
+    const MAGIC: [u8; 4] = *b"MCPY";
+}
+
+/// A u8 for the kind, and a name or the bytes of the security record that would remove the entry.
 impl Wire for CopiedEntry {
     fn put(&self, out: &mut Vec<u8>) {
         let mut w = Writer::default();
@@ -72,6 +84,10 @@ impl Wire for CopiedEntry {
                 w.bytes.extend(prefix.as_bytes());
                 2
             }
+            CopiedEntry::Group(group) => {
+                w.bytes.extend(group.as_bytes());
+                3
+            }
         };
         kind.put(out);
         Bytes::from(w.bytes).put(out);
@@ -86,6 +102,7 @@ impl Wire for CopiedEntry {
             }
             1 => security_records::decode_acl(r).ok().map(|(acl, _)| CopiedEntry::Acl(acl)),
             2 => String::from_utf8(body.to_vec()).ok().map(CopiedEntry::SchemaContext),
+            3 => String::from_utf8(body.to_vec()).ok().map(CopiedEntry::Group),
             _ => None,
         }
     }

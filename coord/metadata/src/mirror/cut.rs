@@ -71,6 +71,14 @@ pub struct GroupOffsets {
 }
 wire_struct!(GroupOffsets: group, is_share_group, has_members, offsets);
 
+impl GroupOffsets {
+    /// Its approximate size in memory.
+    pub fn bytes(&self) -> usize {
+        let offsets = self.offsets.iter().map(|offset| size_of_val(offset) + offset.metadata.len());
+        size_of_val(self) + self.group.len() + offsets.sum::<usize>()
+    }
+}
+
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CommittedOffset {
     pub id: TopicIdPartition,

@@ -16,7 +16,7 @@ mod state;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-pub use change::{CopiedEntry, MirrorChange, MirrorRecord};
+pub use change::{CopiedEntries, CopiedEntry, MirrorChange, MirrorRecord};
 use coord_base::config::ROLE_COPY;
 pub use cut::{CommittedOffset, Cut, CutEnd, GroupOffsets};
 pub use definition::{AccessScope, Definition, SourceLocation};
@@ -26,7 +26,7 @@ pub use state::{
     Fork, MISSED_COMPACTION, MirrorPartition, MirrorStatus, PartitionState, Phase, Resync, SourceEpoch,
     Switch, Truncation,
 };
-use storage::{PartitionId, TopicIdPartition, wire_struct};
+use storage::{Offset, PartitionId, TopicIdPartition, wire_struct};
 use uuid::Uuid;
 
 use crate::MetadataImage;
@@ -103,6 +103,11 @@ impl Mirror {
     /// The cut to which a consistent failover returns.
     pub fn usable_cut(&self) -> Option<&Cut> {
         self.cut.as_deref().filter(|cut| !cut.is_provisional)
+    }
+
+    /// The offsets from which resyncs have replaced records, where group offsets may still exceed them.
+    pub fn replaced_offsets(&self) -> BTreeMap<TopicIdPartition, Offset> {
+        self.partitions().filter_map(|(id, partition)| Some((id, partition.replaced_from?))).collect()
     }
 
     /// Whether some log is about to be truncated.

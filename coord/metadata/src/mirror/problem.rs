@@ -41,8 +41,10 @@ pub enum ProblemKind {
     RecordsMissed,
     /// Something to know that needs no repair, such as a group with local members.
     Notice,
+    /// Neither cluster accepts writes, or this one is fenced and copies nothing.
+    NotWritable,
 }
-wire_enum!(ProblemKind: 0 Source, 1 Append, 2 Diverged, 3 TopicSkipped, 4 SourceTopicGone, 5 BothWritable, 6 Sync, 7 Restored, 8 RecordsMissed, 9 Notice);
+wire_enum!(ProblemKind: 0 Source, 1 Append, 2 Diverged, 3 TopicSkipped, 4 SourceTopicGone, 5 BothWritable, 6 Sync, 7 Restored, 8 RecordsMissed, 9 Notice, 10 NotWritable);
 
 impl Problem {
     pub fn new(kind: ProblemKind, topic: &str, message: impl ToString) -> Problem {
@@ -51,13 +53,14 @@ impl Problem {
 }
 
 impl ProblemKind {
-    pub const ALL: [ProblemKind; 10] = [
+    pub const ALL: [ProblemKind; 11] = [
         Self::Source,
         Self::Append,
         Self::Diverged,
         Self::TopicSkipped,
         Self::SourceTopicGone,
         Self::BothWritable,
+        Self::NotWritable,
         Self::Sync,
         Self::Restored,
         Self::RecordsMissed,
@@ -78,6 +81,7 @@ impl ProblemKind {
             ProblemKind::TopicSkipped => "topic_skipped",
             ProblemKind::SourceTopicGone => "source_topic_gone",
             ProblemKind::BothWritable => "both_writable",
+            ProblemKind::NotWritable => "not_writable",
             ProblemKind::Sync => "sync",
             ProblemKind::Restored => "restored",
             ProblemKind::RecordsMissed => "records_missed",

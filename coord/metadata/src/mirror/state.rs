@@ -107,8 +107,10 @@ pub struct MirrorPartition {
     pub source_epochs: Vec<SourceEpoch>,
     /// For a compacted topic: a wall-clock time up to which the source's records are copied.
     pub caught_up_ms: Option<i64>,
+    /// The offset from which a resync has replaced records, until no group offset exceeds it.
+    pub replaced_from: Option<Offset>,
 }
-wire_struct!(MirrorPartition: state, source_epochs, caught_up_ms);
+wire_struct!(MirrorPartition: state, source_epochs, caught_up_ms, replaced_from);
 
 /// A leader epoch of the source, and the first offset that was copied from it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -166,8 +168,26 @@ pub struct Truncation {
     pub stable_end: Offset,
     /// The epoch of the leader that saved the suffix. Records of later epochs are never removed.
     pub leader_epoch: LeaderEpoch,
+    /// The offset from which the source may have other records. `None` for a return to a cut.
+    pub replaced_from: Option<Offset>,
+    /// The timestamp of the first removed batch.
+    pub removed_ms: Option<i64>,
 }
-wire_struct!(Truncation: end, restarts, stable_end, leader_epoch);
+wire_struct!(Truncation: end, restarts, stable_end, leader_epoch, replaced_from, removed_ms);
+
+impl Truncation {
+    /// Removes the records from `end` on, where no transaction is open.
+    pub fn at(end: Offset, leader_epoch: LeaderEpoch) -> Truncation {
+        Truncation {
+            end,
+            restarts: false,
+            stable_end: end,
+            leader_epoch,
+            replaced_from: None,
+            removed_ms: None,
+        }
+    }
+}
 
 /// Where a partition stopped being a copy.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -7,7 +7,6 @@ use protocol::messages::describe_mirrors::{
     DescribeMirrorsRequest, DescribedMirror, DescribedMirrorPartition, DescribedMirrorProblem,
     DescribedMirrorSetting, DescribedMirrorTopic,
 };
-use protocol::messages::take_cut::TakeCutRequest;
 use protocol::uuid_text;
 use serde_json::{Map, Value, json};
 
@@ -46,15 +45,6 @@ impl<T: Transport> Client<T> {
         let response = connection.call(&request).await?;
         check(|| "describing mirrors".to_owned(), response.error_code, response.error_message.as_deref())?;
         Ok(response.mirrors.into_iter().map(into_owned).collect())
-    }
-
-    /// An encoded cut of the topics and groups that the principal may read. A fresh one is taken after the
-    /// request has arrived.
-    pub async fn take_cut(&self, is_fresh: bool) -> Result<Vec<u8>, ClientError> {
-        let mut connection = self.controller().await?;
-        let response = connection.call(&TakeCutRequest { is_fresh, ..Default::default() }).await?;
-        check(|| "taking a cut".to_owned(), response.error_code, response.error_message.as_deref())?;
-        Ok(response.cut.into_owned())
     }
 }
 

@@ -115,6 +115,24 @@ impl<D: Disk> ShardStore<D> {
         self.truncate(id, TruncationTarget::LastBatch { floor, limit }).await
     }
 
+    /// Reads what [`truncate_to_last_batch`](Self::truncate_to_last_batch) would, and changes nothing. Damage that
+    /// this finds can still be repaired from another replica.
+    ///
+    /// # Errors
+    /// As [`truncate_to`](Self::truncate_to).
+    pub async fn check_truncation(&self, id: &TopicIdPartition, limit: Offset) -> Result<(), ReadError> {
+        let log = self.shared.log_by_id(id).ok_or(ReadError::Deleted)?;
+        let _lock = log.lock_flushed().await?;
+        log.state.borrow().check_available()?;
+        let planned = async {
+            match log.last_batch_end(limit).await? {
+                to if to > limit => Ok(()),
+                to => log.plan_truncation(to).await.map(drop),
+            }
+        };
+        planned.await.inspect_err(|error| log.on_read_error(error))
+    }
+
     /// Durably removes all records and restarts the log at `offset`, because the leader has nothing older.
     ///
     /// # Errors

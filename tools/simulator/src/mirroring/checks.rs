@@ -155,7 +155,9 @@ impl<'a> Clusters<'a> {
         let final_end = promoted.and_then(|other| other.cut.as_ref()?.end(*id));
         let is_left_over = final_end.is_some_and(|end| batch.span.leader_epoch < end.leader_epoch);
         ensure(
-            is_marker || is_left_over || promoted.is_none_or(|other| has_taken_over_since(other.status.generation)),
+            is_marker
+                || is_left_over
+                || promoted.is_none_or(|other| has_taken_over_since(other.status.generation)),
             *id,
             || format!("{:?} is committed after the other cluster was promoted", batch.span),
         )

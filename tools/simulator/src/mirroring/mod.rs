@@ -18,6 +18,7 @@ mod pair;
 use std::fmt;
 use std::rc::Rc;
 
+use coord::metadata::MetadataImage;
 use coord::types::BrokerId;
 pub(crate) use model::MirrorModel;
 pub(crate) use pair::Pair;
@@ -73,6 +74,11 @@ impl MirroringProfile {
             stall_one_in: [40, 200, 2_000][random.below(3) as usize],
         }
     }
+}
+
+/// The address of a cluster.
+pub(crate) fn address(image: &MetadataImage) -> String {
+    format!("{}:9092", image.cluster_id())
 }
 
 /// The recipient of a [`Call`].

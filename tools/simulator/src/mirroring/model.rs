@@ -160,9 +160,7 @@ impl Oracle {
         };
         let is_discarded = |batch: &&StoredBatch| {
             let mut rewinds = history.rewinds.iter().filter(|rewind| rewind.epoch <= epoch);
-            rewinds
-                .any(|rewind| batch.span.leader_epoch < rewind.epoch && batch.span.base_offset >= rewind.end)
-                && !batch.view().is_placeholder()
+            rewinds.any(|rewind| rewind.discards(batch)) && !batch.view().is_placeholder()
         };
         if let Some(batch) = batches.iter().find(is_discarded) {
             self.fail(Some(id), format!("a replica in epoch {epoch} serves the discarded {:?}", batch.span));

@@ -16,7 +16,7 @@ use protocol::messages::alter_mirror::MirrorSetting;
 use storage::{LeaderEpoch, TopicIdPartition};
 
 use super::pair::Pair;
-use super::{Call, LONG_RETENTION_MS, MIRROR, SHORT_RETENTION_MS, TOPICS, Target};
+use super::{Call, LONG_RETENTION_MS, MIRROR, SHORT_RETENTION_MS, TOPICS, Target, address};
 use crate::message::OFFSETS_TOPIC;
 use crate::shard::{Event, Shard};
 
@@ -27,15 +27,19 @@ impl Pair {
     /// mirroring.
     pub(super) fn operate(&mut self) {
         let Some(action) = self.next_action() else { return };
+        if action == "failback" {
+            self.end_drill();
+        }
         let is_stopping = matches!(self.worlds[self.standby].oracle.phase(), Some(Phase::Stopping(_)));
         let has_address = match action {
             "create" | "failback" => true,
             "promote" => !self.random.one_in(4),
             _ => false,
         };
+        let side = if action == "promote" { self.standby } else { 1 - self.standby };
         let address = MirrorSetting {
             name: "bootstrap.servers".into(),
-            value: "other:9092".into(),
+            value: address(&self.worlds[side].oracle.committed_image).into(),
             ..Default::default()
         };
         let request = AlterMirrorRequest {
@@ -53,6 +57,23 @@ impl Pair {
             let text = format!("{action} (consistent: {}) returns {response:?}", request.is_consistent);
             shard.emit(Event::ClusterNote(text));
         });
+    }
+
+    /// Lets a cluster that has failed over with `--keep-source` fence the standby, as a failback requires.
+    fn end_drill(&mut self) {
+        let [own, other] = [self.standby, 1 - self.standby].map(|side| self.worlds[side].oracle.mirror());
+        let is_drill = other.is_some_and(|other| {
+            matches!(other.status.phase, Phase::Stopped(Switch::Failover | Switch::ConsistentFailover))
+                && other.status.keeps_source
+                && own.is_none_or(|own| own.status.generation < other.status.generation)
+        });
+        if is_drill {
+            let request =
+                AlterMirrorRequest { name: MIRROR.into(), action: "failover".into(), ..Default::default() };
+            self.on_controller(1 - self.standby, async move |shard| {
+                drop(control::alter(&shard, &request).await)
+            });
+        }
     }
 
     /// Whether a consistent failover would have to commit a transaction, which is rare.

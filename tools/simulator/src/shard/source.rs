@@ -10,7 +10,7 @@ use broker_engine::coordinators::operations;
 use broker_engine::data::host::AppendHost;
 use broker_engine::mirror::source::{
     FetchPosition, FetchSession, FetchedPartition, PeerMirror, PerPartition, Source, SourceCluster,
-    SourceConfig, SourceError, SourceFetch, SourceFuture, SourceRange, SourceTopic,
+    SourceConfig, SourceError, SourceFetch, SourceFuture, SourceGroups, SourceRange, SourceTopic,
 };
 use broker_engine::mirror::{MirrorHost, MirrorState, control, cuts};
 use broker_engine::replication::{Host, HostedReplica};
@@ -19,14 +19,14 @@ use broker_runtime::budget::Budget;
 use bytes::Bytes;
 use coord::group::GroupCoordinator;
 use coord::metadata::MetadataImage;
-use coord::metadata::mirror::{CommittedOffset, Cut, Definition, GroupOffsets};
+use coord::metadata::mirror::{CommittedOffset, Cut, Definition, GroupOffsets, SourceLocation};
 use coord::replica::Role;
 use coord::security::AclBinding;
 use coord::security::quotas::{QuotaEntity, QuotaKey};
 use coord::types::BrokerId;
 use futures::FutureExt;
 use futures::channel::oneshot;
-use futures::future::{LocalBoxFuture, pending, ready, select_all};
+use futures::future::{LocalBoxFuture, ready, select_all};
 use protocol::ErrorCode;
 use protocol::messages::offset_fetch::OffsetFetchRequestGroup;
 use protocol::messages::{AlterMirrorRequest, DescribeMirrorsRequest};
@@ -36,7 +36,7 @@ use uuid::Uuid;
 
 use super::{Event, Shard};
 use crate::message::OFFSETS_TOPIC;
-use crate::mirroring::{Call, Target};
+use crate::mirroring::{Call, Target, address};
 
 const TIMEOUT: Duration = Duration::from_millis(1_000);
 /// A cut waits for a multiple of the previous pause of transactions.
@@ -71,8 +71,10 @@ impl MirrorHost for Shard {
         });
     }
 
-    fn open_source(self: &Rc<Self>, _: &Definition, _: Option<&str>) -> Rc<dyn Source> {
-        Rc::new(OtherCluster(Rc::downgrade(self)))
+    fn open_source(self: &Rc<Self>, definition: &Definition, _: Option<&str>) -> Rc<dyn Source> {
+        // A cluster cannot reach its own address.
+        let is_own = definition.source == SourceLocation::Cluster(vec![address(&self.image())], None);
+        Rc::new(OtherCluster(if is_own { Weak::new() } else { Rc::downgrade(self) }))
     }
 }
 
@@ -88,7 +90,9 @@ impl OtherCluster {
         wait: Duration,
         serve: impl FnOnce(Rc<Shard>) -> SourceFuture<'static, T> + 'static,
     ) -> SourceFuture<'static, T> {
-        let Some(caller) = self.0.upgrade() else { return pending().boxed_local() };
+        let Some(caller) = self.0.upgrade() else {
+            return ready(Err(SourceError::Unreachable("no route".to_owned()))).boxed_local();
+        };
         let (from, (sender, receiver)) = (Target::Node(caller.broker_id), oneshot::channel());
         let request = move |server: &Rc<Shard>| {
             if server.replicas().broker_epoch().is_some() {
@@ -177,6 +181,7 @@ impl Source for OtherCluster {
             Ok(SourceCluster {
                 cluster_id: protocol::uuid_text(image.cluster_id()),
                 topics: topics.collect(),
+                point_ms: None,
             })
         })
     }
@@ -230,7 +235,7 @@ impl Source for OtherCluster {
         })
     }
 
-    fn groups(&self) -> SourceFuture<'_, Vec<GroupOffsets>> {
+    fn groups(&self, _max_bytes: usize) -> SourceFuture<'_, SourceGroups> {
         Box::pin(async {
             let (image, mut groups) = (self.image().await?, Vec::new());
             for (index, state) in
@@ -242,7 +247,7 @@ impl Source for OtherCluster {
                 };
                 groups.extend(self.call(Target::Node(state.leader), read).await?);
             }
-            Ok(groups)
+            Ok(SourceGroups { offsets: groups, denied: Vec::new() })
         })
     }
 
@@ -262,16 +267,20 @@ impl Source for OtherCluster {
         ready(Ok(None)).boxed_local()
     }
 
-    fn cut(&self, is_fresh: bool) -> SourceFuture<'_, Cut> {
+    fn cut(&self, _max_bytes: usize) -> SourceFuture<'_, Cut> {
         let take = move |shard: Rc<Shard>| async move {
-            cuts::take(&shard, is_fresh).await.map_err(|(code, message)| SourceError::Rejected(code, message))
+            cuts::take(&shard).await.map_err(|(code, message)| SourceError::Rejected(code, message))
         };
         self.call_waiting(Target::Controller, CUT_WAIT, move |shard| take(shard).boxed_local())
     }
 
     fn peer_mirror(&self, name: String) -> SourceFuture<'_, Option<PeerMirror>> {
         self.call(Target::Controller, async move |shard| {
-            let request = DescribeMirrorsRequest { name: Some(name.into()), ..Default::default() };
+            let request = DescribeMirrorsRequest {
+                name: Some(name.into()),
+                includes_copied: true,
+                ..Default::default()
+            };
             let response = control::describe(&shard, &request).await;
             check(response.error_code, response.error_message.as_deref())?;
             Ok(response.mirrors.first().map(PeerMirror::from))

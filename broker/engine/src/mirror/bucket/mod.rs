@@ -28,8 +28,8 @@ use uuid::Uuid;
 
 use self::point::Point;
 use super::source::{
-    FetchSession, PeerMirror, PerPartition, Source, SourceCluster, SourceConfig, SourceError, SourceFuture,
-    SourceRange, SourceTopic,
+    FetchSession, PeerMirror, PerPartition, RESTORED_SOURCE, Source, SourceCluster, SourceConfig,
+    SourceError, SourceFuture, SourceGroups, SourceRange, SourceTopic, too_many_offsets,
 };
 
 /// The restore points are listed four times per interval, within these limits.
@@ -130,7 +130,7 @@ impl PointReader {
             match (Point::load(Rc::clone(bucket), backup, id).await, &self.cluster_id) {
                 (Ok(point), Some(pinned)) if point.cluster_id() != *pinned => {
                     error = SourceError::Misconfigured(format!(
-                        "the newest restore point is of cluster {}, but the mirror's source is cluster {pinned}",
+                        "the newest restore point is of cluster {}, but the mirror's source is cluster {pinned}; {RESTORED_SOURCE}",
                         point.cluster_id()
                     ));
                 }
@@ -170,11 +170,18 @@ impl BucketSource {
         Box::pin(async move { Ok(read(&*self.reader.point(is_fresh).await?)) })
     }
 
-    async fn selected_groups(&self, point: &Point) -> Result<Vec<GroupOffsets>, SourceError> {
+    async fn selected_groups(
+        &self,
+        point: &Point,
+        max_bytes: usize,
+    ) -> Result<Vec<GroupOffsets>, SourceError> {
         let selection = self.selection.as_ref().map_err(SourceError::clone)?;
         let mut groups = self.offsets.lock().await.groups_at(point).await?;
         groups.retain(|group| selection.includes_group(&group.group));
-        Ok(groups)
+        match groups.iter().map(GroupOffsets::bytes).sum::<usize>() <= max_bytes {
+            true => Ok(groups),
+            false => Err(SourceError::Misconfigured(too_many_offsets(max_bytes))),
+        }
     }
 }
 
@@ -188,7 +195,8 @@ impl Source for BucketSource {
                 replication_factor: topic.partitions.first().map_or(1, |state| state.replicas.len()),
                 leaders: topic.partitions.iter().map(|state| (Some(0), state.leader_epoch)).collect(),
             });
-            SourceCluster { cluster_id: point.cluster_id(), topics: topics.collect() }
+            let point_ms = Some((point.id.time_ms, point.interval_ms));
+            SourceCluster { cluster_id: point.cluster_id(), topics: topics.collect(), point_ms }
         })
     }
 
@@ -222,8 +230,11 @@ impl Source for BucketSource {
         self.read_point(false, move |point| topics.iter().map(|name| point.topic_configs(name)).collect())
     }
 
-    fn groups(&self) -> SourceFuture<'_, Vec<GroupOffsets>> {
-        Box::pin(async { self.selected_groups(&*self.reader.point(false).await?).await })
+    fn groups(&self, max_bytes: usize) -> SourceFuture<'_, SourceGroups> {
+        Box::pin(async move {
+            let offsets = self.selected_groups(&*self.reader.point(false).await?, max_bytes).await?;
+            Ok(SourceGroups { offsets, denied: Vec::new() })
+        })
     }
 
     fn acls(&self) -> SourceFuture<'_, Option<Vec<AclBinding>>> {
@@ -258,10 +269,10 @@ impl Source for BucketSource {
     }
 
     /// Always lists the points, so that the cut is no older than the records that any shard has copied.
-    fn cut(&self, _is_fresh: bool) -> SourceFuture<'_, Cut> {
-        Box::pin(async {
+    fn cut(&self, max_bytes: usize) -> SourceFuture<'_, Cut> {
+        Box::pin(async move {
             let point = self.reader.point(true).await?;
-            Ok(point.cut(self.selected_groups(&point).await?))
+            Ok(point.cut(self.selected_groups(&point, max_bytes).await?))
         })
     }
 

@@ -1,5 +1,6 @@
 //! AlterMirror: learns from the source what a command depends on, and submits the command.
 
+use std::collections::BTreeSet;
 use std::rc::Rc;
 
 use coord::CoordError;
@@ -10,6 +11,7 @@ use coord::metadata::mirror::{
 use coord::mirror::{ProducerIdMap, Selection};
 use futures::FutureExt;
 use futures::future::LocalBoxFuture;
+use protocol::ErrorCode;
 use protocol::messages::{AlterMirrorRequest, AlterMirrorResponse};
 
 use crate::controller::ControllerError;
@@ -19,6 +21,8 @@ use crate::mirror::{BoxedDecision, MirrorHost, sync};
 
 /// The time that a command may spend on the source. A forwarded request may take a little longer.
 const SOURCE_TIMEOUT_TICKS: u32 = 26;
+/// The timeout of a check whose result is optional.
+const PROBE_TIMEOUT_TICKS: u32 = 3;
 
 type Settings = [(String, String)];
 
@@ -98,11 +102,13 @@ async fn prepare<H: MirrorHost>(
             return Err(CoordError::DuplicateResource(format!("Mirror {name} already exists.")));
         }
         "create" => create(host, name, &settings, found).await?,
-        "update" => Command::Update(update(host, existing()?, &settings).await?),
+        "update" => update(host, existing()?, &settings, found).await?,
         "pause" => Command::Pause,
         "resume" => Command::Resume,
         "promote" => {
             let reverse = define(&existing()?.status.definition.reversed(), &settings)?;
+            check_reverse(host, &reverse, found).await?;
+            check_fence_permission(host, existing()?).await?;
             Command::Promote { reverse, min_generation }
         }
         "failover" => Command::Failover {
@@ -110,7 +116,7 @@ async fn prepare<H: MirrorHost>(
             keeps_source: request.keeps_source,
             min_generation,
         },
-        "failback" => Command::Failback(failback(host, name, own, &settings).await?),
+        "failback" => Command::Failback(failback(host, name, own, &settings, found).await?),
         "resync" => Command::Resync(request.topics.iter().map(|topic| topic.name.to_string()).collect()),
         "delete" => Command::Delete,
         "fence" => {
@@ -136,9 +142,12 @@ pub(super) fn cluster_id(host: &impl MirrorHost) -> String {
 
 fn define(base: &Definition, settings: &Settings) -> Result<Definition, CoordError> {
     let definition = base.with_settings(settings)?;
-    Selection::new(&definition)
-        .map_err(|reason| CoordError::InvalidConfig(format!("Invalid pattern {reason}")))?;
-    Ok(definition)
+    selection(&definition).map(|_| definition)
+}
+
+fn selection(definition: &Definition) -> Result<Selection, CoordError> {
+    Selection::new(definition)
+        .map_err(|reason| CoordError::InvalidConfig(format!("Invalid pattern {reason}")))
 }
 
 /// Connects to a source, and checks that it is another cluster.
@@ -193,7 +202,7 @@ async fn create<H: MirrorHost>(
         .is_some_and(|mirror| !is_stopped(mirror) || mirror.source_cluster_id != cluster_id(&**host))
     {
         return Err(CoordError::InvalidConfig(format!(
-            "The source has a mirror named {name}, but a switch needs that name in both clusters. Choose another."
+            "The source has a mirror named {name}, but a switch needs that name in both clusters. Choose another, or delete that mirror if it is no longer needed."
         )));
     }
     match topics.iter().map(String::as_str).collect::<Vec<_>>() {
@@ -210,12 +219,76 @@ async fn update<H: MirrorHost>(
     host: &Rc<H>,
     own: &Mirror,
     settings: &Settings,
-) -> Result<Definition, CoordError> {
+    found: &mut Outcome,
+) -> Result<Command, CoordError> {
     let definition = define(&own.status.definition, settings)?;
-    if definition.source != own.status.definition.source {
-        connect(host, &definition, Some(&own.status.source_cluster_id)).await?;
+    let mut cluster_id = own.status.source_cluster_id.clone();
+    if definition.source != own.status.definition.source
+        || define(&Definition::selecting_all(), settings).is_ok_and(|it| it.source != SourceLocation::Unknown)
+    {
+        // A restore changes a cluster's id, but not those of its topics.
+        let is_restored = |cluster: &SourceCluster| {
+            let ids: BTreeSet<_> = own.topics.values().map(|link| link.source_topic_id).collect();
+            cluster.topics.iter().any(|topic| ids.contains(&topic.id))
+        };
+        cluster_id = match connect(host, &definition, None).await {
+            Ok((_, cluster)) if is_restored(&cluster) => cluster.cluster_id,
+            _ => connect(host, &definition, Some(&cluster_id)).await?.1.cluster_id,
+        };
     }
-    Ok(definition)
+    let (image, selection) = (host.image(), selection(&definition)?);
+    let names = own.topics.keys().filter_map(|id| Some(&*image.topic_by_id(*id)?.name));
+    let unselected: Vec<_> = names.filter(|name| !selection.includes_topic(name, false)).collect();
+    if !unselected.is_empty() {
+        found.warnings.push(format!(
+            "The selection omits {}, but existing copies stay mirrored until they are deleted.",
+            topics_text(&unselected)
+        ));
+    }
+    Ok(Command::Update(definition, cluster_id))
+}
+
+/// Fails if the source denies a dry run of a switch. Any other error is left to the promotion, which retries.
+async fn check_fence_permission<H: MirrorHost>(host: &Rc<H>, own: &Mirror) -> Result<(), CoordError> {
+    let source = host.open_source(&own.status.definition, Some(&own.status.source_cluster_id));
+    let name = own.name.clone().into();
+    let request =
+        AlterMirrorRequest { name, action: "fence".into(), validate_only: true, ..Default::default() };
+    match host.timeout(PROBE_TIMEOUT_TICKS * host.mirrors().tick, source.alter_peer_mirror(request)).await {
+        Some(Err(denied @ SourceError::Rejected(ErrorCode::CLUSTER_AUTHORIZATION_FAILED, _))) => {
+            Err(unusable(denied))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Checks that the address for the source's mirror leads to this cluster. Only the source may be able to reach it.
+async fn check_reverse<H: MirrorHost>(
+    host: &Rc<H>,
+    reverse: &Definition,
+    found: &mut Outcome,
+) -> Result<(), CoordError> {
+    if reverse.source == SourceLocation::Unknown {
+        return Ok(());
+    }
+    let source = host.open_source(reverse, None);
+    match host.timeout(PROBE_TIMEOUT_TICKS * host.mirrors().tick, source.describe(Some(Vec::new()))).await {
+        Some(Ok(cluster)) if cluster.cluster_id == cluster_id(&**host) => {}
+        Some(Ok(cluster)) => {
+            let id = cluster.cluster_id;
+            return Err(CoordError::InvalidConfig(format!(
+                "--reverse-from leads to cluster {id}, not to this one."
+            )));
+        }
+        failed => {
+            let cause =
+                failed.and_then(Result::err).map_or("no response".to_owned(), |error| error.to_string());
+            found
+                .warnings
+                .push(format!("This cluster cannot confirm that --reverse-from leads to it: {cause}"));
+        }
+    }
+    Ok(())
 }
 
 async fn failback<H: MirrorHost>(
@@ -223,6 +296,7 @@ async fn failback<H: MirrorHost>(
     name: &str,
     own: Option<&Mirror>,
     settings: &Settings,
+    found: &mut Outcome,
 ) -> Result<Failback, CoordError> {
     let status = own.map(|own| &own.status);
     let mut definition =
@@ -245,10 +319,27 @@ async fn failback<H: MirrorHost>(
     peer.producer_id_key = status.map_or(peer.producer_id_key, |own| own.producer_id_key);
     let peer_switch = match &mirror {
         None => PeerSwitch::NoMirror,
-        Some(mirror) if is_stopped(mirror) => PeerSwitch::Stopped,
+        Some(mirror) if is_stopped(mirror) => {
+            let is_failover =
+                [Switch::Failover, Switch::ConsistentFailover].map(Switch::name).contains(&&*mirror.switch);
+            if is_failover && mirror.keeps_source { PeerSwitch::KeepsSource } else { PeerSwitch::Stopped }
+        }
         Some(_) => PeerSwitch::NotStopped,
     };
-    let links = mirror.into_iter().flat_map(|mirror| mirror.topics).map(|topic| Link {
+    let (topics, copied) = mirror.map_or_else(Default::default, |mirror| (mirror.topics, mirror.copied));
+    let (image, selection) = (host.image(), selection(&definition)?);
+    let mut linked: BTreeSet<_> = topics.iter().map(|topic| topic.source_topic_id).collect();
+    linked.extend(own.iter().flat_map(|own| own.topics.keys()));
+    let unlinked = image
+        .topics()
+        .filter(|it| !linked.contains(&it.id) && selection.includes_topic(&it.name, it.is_internal()));
+    if let names @ [_, ..] = &unlinked.map(|topic| &*topic.name).collect::<Vec<_>>()[..] {
+        found.warnings.push(format!(
+            "The other cluster has no copy of {}, which stay unchanged and writable here.",
+            topics_text(names)
+        ));
+    }
+    let links = topics.into_iter().map(|topic| Link {
         topic_id: topic.source_topic_id,
         peer_topic_id: topic.topic_id,
         fork_offsets: topic.fork_offsets,
@@ -259,6 +350,7 @@ async fn failback<H: MirrorHost>(
         peer,
         peer_switch,
         links: links.collect(),
+        copied,
         partition_counts: cluster.topics.iter().map(|topic| (topic.id, topic.leaders.len())).collect(),
     })
 }

@@ -5,13 +5,16 @@ use std::sync::Arc;
 
 use broker_runtime::join_all;
 use coord::metadata::MetadataImage;
-use coord::metadata::mirror::{Mirror, MirrorPartition, Switch};
+use coord::metadata::mirror::{
+    CopiedEntries, CopiedEntry, Mirror, MirrorPartition, PartitionState, Phase, Switch,
+};
 use coord::mirror::PartitionStatus;
 use futures::future::LocalBoxFuture;
 use protocol::messages::describe_mirrors::{
     DescribeMirrorsRequest, DescribeMirrorsResponse, DescribedMirror, DescribedMirrorPartition,
     DescribedMirrorProblem, DescribedMirrorSetting, DescribedMirrorTopic,
 };
+use storage::remote::codec::Document;
 use storage::{Offset, PartitionId, TopicIdPartition};
 
 use crate::controller::commands::sync_metadata;
@@ -41,10 +44,18 @@ pub fn describe<'a, H: MirrorHost>(
         let statuses = join_all(names.iter().map(|name| steps::status(host, name))).await;
         let image = host.image();
         let mirrors = names.iter().zip(statuses);
-        let mirrors =
-            mirrors.filter_map(|(name, status)| Some(described(&image, image.mirrors().get(name)?, &status)));
+        let mirrors = mirrors.filter_map(|(name, status)| {
+            let mirror = image.mirrors().get(name)?;
+            let copied = if request.includes_copied { copied_access(mirror) } else { Vec::new() };
+            Some(DescribedMirror { copied: copied.into(), ..described(&image, mirror, &status) })
+        });
         DescribeMirrorsResponse { mirrors: mirrors.collect(), ..Default::default() }
     })
+}
+
+fn copied_access(mirror: &Mirror) -> Vec<u8> {
+    let is_access = |entry: &&CopiedEntry| matches!(entry, CopiedEntry::Acl(_) | CopiedEntry::Quota(..));
+    CopiedEntries { entries: mirror.copied.iter().filter(is_access).cloned().collect() }.to_bytes().into()
 }
 
 fn described(
@@ -68,7 +79,7 @@ fn described(
     let topics = mirror.topics.iter().filter_map(|(id, link)| {
         let partition = |(index, partition)| {
             let id = TopicIdPartition::new(*id, PartitionId(index));
-            described_partition(partition, PartitionStatus::find(partitions, id), switch)
+            described_partition(partition, PartitionStatus::find(partitions, id), status.phase)
         };
         let topic = image.topic_by_id(*id)?;
         Some(DescribedMirrorTopic {
@@ -86,6 +97,7 @@ fn described(
         name: mirror.name.clone().into(),
         state: status.phase.name().into(),
         switch: switch.map_or("", Switch::name).into(),
+        keeps_source: status.keeps_source,
         generation: status.generation,
         producer_id_key: status.producer_id_key,
         source_cluster_id: status.source_cluster_id.clone().into(),
@@ -100,12 +112,14 @@ fn described(
 fn described_partition(
     partition: &MirrorPartition,
     status: Option<&PartitionStatus>,
-    switch: Option<Switch>,
+    phase: Phase,
 ) -> DescribedMirrorPartition<'static> {
     let (fork, number) = (partition.fork(), |offset: Option<Offset>| offset.map_or(-1, |offset| offset.0));
     let source_end = match fork {
-        Some(fork) if switch == Some(Switch::Promote) => Some(fork.offset),
+        Some(fork) if phase.switch() == Some(Switch::Promote) => Some(fork.offset),
         Some(fork) => fork.source_end,
+        // Nothing is fetched, so the last known end says nothing about the lag.
+        None if phase == Phase::Paused || matches!(partition.state, PartitionState::Diverged(_)) => None,
         None => status.and_then(|status| status.source_end),
     };
     DescribedMirrorPartition {
@@ -133,6 +147,8 @@ impl From<&DescribedMirror<'_>> for PeerMirror {
         PeerMirror {
             state: mirror.state.to_string(),
             switch: mirror.switch.to_string(),
+            keeps_source: mirror.keeps_source,
+            copied: CopiedEntries::from_bytes(&mirror.copied).map_or(Vec::new(), |copied| copied.entries),
             generation: mirror.generation,
             producer_id_key: mirror.producer_id_key,
             source_cluster_id: mirror.source_cluster_id.to_string(),

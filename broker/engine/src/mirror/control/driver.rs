@@ -70,7 +70,11 @@ impl<H: MirrorHost> Driver<H> {
             Phase::Stopping(switch) => (vec![self.stop(switch).boxed_local()], &[Check::Leaders]),
             Phase::Stopped(switch) => (vec![self.watch_source(switch).boxed_local()], &[Check::Switch]),
             Phase::Fenced => {
-                (vec![self.end_transactions().boxed_local(), self.await_promotion().boxed_local()], &[])
+                self.report_lasting(Check::Metadata, vec![self.fenced_problem()]);
+                (
+                    vec![self.end_transactions().boxed_local(), self.await_promotion().boxed_local()],
+                    &[Check::Metadata],
+                )
             }
         };
         let work = join_all(work).then(|_| std::future::pending::<()>());

@@ -1,9 +1,10 @@
 //! What follows the source while a mirror copies, apart from records: group offsets, metadata and cuts.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use coord::metadata::decide::mirrors::Progress;
-use coord::metadata::mirror::{Cut, MirrorTopics, Phase, Problem, ProblemKind};
+use coord::metadata::mirror::{Cut, GroupOffsets, MirrorTopics, Phase, Problem, ProblemKind};
 use coord::mirror::{PendingCut, Reach};
 use storage::MonotonicMs;
 use uuid::Uuid;
@@ -15,6 +16,8 @@ use crate::mirror::{MirrorHost, groups};
 
 const SYNC_INTERVAL_TICKS: u32 = 10;
 const CUT_INTERVAL_TICKS: u32 = 5;
+/// Limits the rate at which cuts are written to the metadata log.
+const CUT_BYTES_PER_TICK: usize = 256 << 10;
 /// How long cuts may fail before that is reported.
 const CUT_FAILURE_TICKS: u32 = 60;
 
@@ -33,7 +36,8 @@ impl<H: MirrorHost> Driver<H> {
         loop {
             let next = self.host.sleep(self.ticks(1));
             let partitions = self.partitions().await;
-            let copied = copier.copy(&self.host, &self.name, &*self.source, &partitions).await;
+            let advance = async |progress| self.advance(progress).await;
+            let copied = copier.copy(&self.host, &self.name, &*self.source, &partitions, advance).await;
             self.report_lasting(Check::Offsets, copied.unwrap_or_else(|error| vec![source_problem(&error)]));
             next.await;
         }
@@ -46,7 +50,9 @@ impl<H: MirrorHost> Driver<H> {
         }
         let mut usable_ms = self.after(CUT_FAILURE_TICKS);
         loop {
-            let next = self.host.sleep(self.ticks(CUT_INTERVAL_TICKS));
+            let cut = self.mirror().and_then(|mirror| mirror.cut.clone());
+            let bytes = cut.iter().flat_map(|cut| &cut.groups).map(GroupOffsets::bytes).sum::<usize>();
+            let due_ms = self.after(CUT_INTERVAL_TICKS.max((bytes / CUT_BYTES_PER_TICK) as u32));
             self.pass_if_due(&mut passes).await;
             let mut followed = self.follow_cut(&mut passes).await;
             if self.mirror().is_some_and(|mirror| mirror.cut.as_ref().is_some_and(|cut| cut.is_provisional)) {
@@ -62,7 +68,10 @@ impl<H: MirrorHost> Driver<H> {
                 }
                 Err(_) => {}
             }
-            next.await;
+            while let Ok(delay_ms @ 1..) = u64::try_from(due_ms - self.host.now_ms()) {
+                self.host.sleep(Duration::from_millis(delay_ms).min(self.ticks(CUT_INTERVAL_TICKS))).await;
+                self.pass_if_due(&mut passes).await;
+            }
         }
     }
 
@@ -85,7 +94,7 @@ impl<H: MirrorHost> Driver<H> {
     /// Takes a fresh cut. If it has topics or partitions that are new, a pass creates their copies, so that the
     /// cut covers all that is selected.
     pub(super) async fn take_cut(&self, passes: &mut Passes) -> Result<Cut, SourceError> {
-        let cut = self.source.cut(true).await?;
+        let cut = self.source.cut(groups::bytes_max(&*self.host)).await?;
         let topics: BTreeSet<_> = cut.ends.iter().map(|(id, ends)| (*id, ends.len())).collect();
         if !topics.is_subset(&passes.surveyed) {
             self.pass(passes).await?;
@@ -107,13 +116,10 @@ impl<H: MirrorHost> Driver<H> {
         if mirror.cut.as_deref().is_some_and(|stored| pending.has_state_of(stored)) {
             return Ok(());
         }
-        match self.await_copied(&pending, passes).await {
-            Err(reach) => Err(reach.to_string()),
-            Ok(topics) => {
-                self.advance(Progress::Cut(topics, pending.cut)).await;
-                Ok(())
-            }
-        }
+        let _charge = groups::charge(&*self.host, &pending.cut.groups);
+        let topics = self.await_copied(&pending, passes).await.map_err(|reach| reach.to_string())?;
+        let is_stored = self.advance(Progress::Cut(topics, pending.cut)).await;
+        is_stored.then_some(()).ok_or_else(|| "the controller has not stored it".to_owned())
     }
 
     /// Waits until the logs have reached a cut, and returns the topics in that state.
@@ -147,7 +153,7 @@ impl<H: MirrorHost> Driver<H> {
 
     fn cut_problem(&self, cause: &str) -> Vec<Problem> {
         let (kind, consequence) = match self.mirror().is_some_and(|mirror| mirror.cut.is_some()) {
-            true => (ProblemKind::Sync, "returns to an old one, and compaction and retention stop there"),
+            true => (ProblemKind::Sync, "is outdated or unavailable, and compaction and retention stop"),
             false => (ProblemKind::Notice, "is unavailable"),
         };
         let message =

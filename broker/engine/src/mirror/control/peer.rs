@@ -144,12 +144,21 @@ impl<H: MirrorHost> Driver<H> {
             .filter(|topic| open.contains(&topic.id))
             .map(|topic| &*topic.name)
             .collect();
+        let (failback, failover) = ["failback", "failover"]
+            .map(|action| format!("'brokerctl mirror {action} {}'", self.name))
+            .into();
+        let advice = if peer.is_some_and(|peer| peer.generation > self.status.generation) {
+            format!("To end its drill, run {failback} there. To let it take over, run {failover} there")
+        } else if self.status.phase.switch() == Some(Switch::Promote) {
+            format!("To use only this one, run {failback} there")
+        } else {
+            format!("To keep using that one, run {failback} here. To use this one, run {failover} here")
+        };
         Ok((!names.is_empty()).then(|| {
             format!(
-                "Both this cluster and cluster {} accept producers for {}. Run 'brokerctl mirror failback {}' against the one that clients should not use; it keeps that cluster's own records in TOPIC.diverged.",
+                "Both this cluster and cluster {} accept producers for {}. {advice}. A failback keeps its cluster's own records in TOPIC.diverged.",
                 self.status.source_cluster_id,
-                topics_text(&names),
-                self.name
+                topics_text(&names)
             )
         }))
     }
@@ -171,6 +180,14 @@ impl<H: MirrorHost> Driver<H> {
                 self.name
             )
         }))
+    }
+
+    pub(super) fn fenced_problem(&self) -> Problem {
+        let (name, peer) = (&self.name, &self.status.source_cluster_id);
+        let message = format!(
+            "Cluster {peer} takes over or has taken over, so the topics reject producers, and nothing is copied. 'brokerctl mirror failback {name} --from ADDRESS' copies from it. If it is gone for good, 'brokerctl mirror failover {name} --keep-source' makes the topics writable."
+        );
+        Problem::new(ProblemKind::NotWritable, "", message)
     }
 
     /// Gives the open transactions of fenced topics a moment to commit, and then aborts them.

@@ -2,17 +2,20 @@
 //!
 //! This broker is fenced and takes that cut itself. For Kafka, it is the state that has not changed for a while.
 
+use std::cell::Cell;
 use std::collections::BTreeMap;
 
 use coord::metadata::decide::mirrors::Progress;
+use coord::metadata::health::ProblemKind as HealthKind;
 use coord::metadata::mirror::{Cut, CutEnd, Mirror, Problem, ProblemKind};
 use coord::mirror::PendingCut;
 use storage::{Offset, PartitionId, TopicIdPartition};
 
 use super::driver::{Check, Driver, source_problem};
 use super::follow::Passes;
-use crate::mirror::MirrorHost;
+use crate::controller::health;
 use crate::mirror::source::SourceError;
+use crate::mirror::{MirrorHost, groups};
 
 /// How long Kafka's logs and group offsets must stay unchanged.
 const QUIET_TICKS: u32 = 3;
@@ -31,19 +34,22 @@ enum Delay {
 impl<H: MirrorHost> Driver<H> {
     pub(super) async fn promote(&self, passes: &mut Passes) {
         let (mut delay, mut is_caught_up) = (self.ticks(1) / 50, false);
+        let is_fenced = Cell::new(false);
         loop {
             let attempt = async {
                 if !is_caught_up {
                     self.catch_up(passes).await?;
+                    self.check_feasible(passes).await?;
                     is_caught_up = true;
                 }
-                self.copy_final_cut(passes).await
+                self.copy_final_cut(passes, &is_fenced).await
             };
             let problem = match attempt.await {
                 Ok(()) => None,
                 Err(Delay::Source(error)) => Some(source_problem(&error)),
                 Err(Delay::Waiting(cause)) => {
-                    Some(Problem::new(ProblemKind::Notice, "", format!("The promotion is waiting: {cause}.")))
+                    let kind = if is_fenced.get() { ProblemKind::NotWritable } else { ProblemKind::Notice };
+                    Some(Problem::new(kind, "", format!("The promotion is waiting: {cause}.")))
                 }
             };
             self.report_lasting(Check::Switch, problem.into_iter().collect());
@@ -68,10 +74,29 @@ impl<H: MirrorHost> Driver<H> {
         Ok(())
     }
 
-    async fn copy_final_cut(&self, passes: &mut Passes) -> Result<(), Delay> {
+    /// Fails if the promotion could not complete, so that the source is not fenced in vain.
+    async fn check_feasible(&self, passes: &mut Passes) -> Result<(), Delay> {
+        let Some(mirror) = self.mirror() else { return Ok(()) };
+        let problems = health::problems(&*self.host).unwrap_or_default();
+        if let Some(full) = problems.iter().find(|problem| problem.kind == HealthKind::ProduceRejected) {
+            return Err(waiting(&full.text));
+        }
+        let mut cut = match self.take_cut(passes).await {
+            Err(SourceError::Unsupported(_)) => self.observe(&mirror).await?,
+            cut => cut?,
+        };
+        // The fence ends open transactions.
+        cut.ends.values_mut().flatten().for_each(|end| end.is_final |= *end != CutEnd::UNKNOWN);
+        self.check_final(&cut, &mirror)
+    }
+
+    async fn copy_final_cut(&self, passes: &mut Passes, is_fenced: &Cell<bool>) -> Result<(), Delay> {
         let Some(before) = self.mirror() else { return Ok(()) };
         let cut = match self.fence(&before).await {
-            Ok(()) => self.take_cut(passes).await?,
+            Ok(()) => {
+                is_fenced.set(true);
+                self.take_cut(passes).await?
+            }
             Err(SourceError::Unsupported(_)) => self.await_quiet(&before).await?,
             Err(error) => return Err(error.into()),
         };
@@ -111,7 +136,7 @@ impl<H: MirrorHost> Driver<H> {
     /// The state of a source that cannot be fenced, if it has stayed the same.
     async fn await_quiet(&self, mirror: &Mirror) -> Result<Cut, Delay> {
         let observe = async || {
-            let groups = self.source.groups().await?;
+            let groups = self.source.groups(groups::bytes_max(&*self.host)).await?.offsets;
             let cut = Cut { groups, ..self.observe(mirror).await? };
             Ok::<_, SourceError>(PendingCut::new(cut, mirror, mirror).cut)
         };

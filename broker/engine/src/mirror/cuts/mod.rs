@@ -36,8 +36,6 @@ const PAUSE_DOUBLINGS_MAX: u32 = 4;
 const ATTEMPTS: usize = 3;
 /// Transactions run at least this many times as long as they were paused, whatever the number of callers.
 const RUN_TO_PAUSE_RATIO: u32 = 4;
-/// How long a result serves the callers that need no fresh cut.
-const CACHE_TICKS: u32 = 1;
 const METADATA_TIMEOUT_TICKS: u32 = 5;
 
 type Outcome = Result<Cut, (ErrorCode, String)>;
@@ -53,26 +51,26 @@ pub struct State {
 
 #[derive(Default)]
 struct Schedule {
-    /// The latest result, with the times at which it was begun and completed.
-    latest: Option<(MonotonicMs, MonotonicMs, Outcome)>,
+    /// The latest result, with the time at which it was begun.
+    latest: Option<(MonotonicMs, Outcome)>,
     /// The earliest start of the next attempt.
     next_attempt_ms: MonotonicMs,
     pause_doublings: u32,
 }
 
-/// Returns a recent cut of all topics and groups. A fresh one is begun after this call.
-pub async fn take<H: MirrorHost>(host: &Rc<H>, is_fresh: bool) -> Outcome {
-    host.call(CONTROLLER_SHARD, move |host| take_or_reuse(Rc::clone(host), is_fresh).boxed_local()).await
+/// Returns a cut of all topics and groups that was begun after this call. Waiting callers share one.
+pub async fn take<H: MirrorHost>(host: &Rc<H>) -> Outcome {
+    host.call(CONTROLLER_SHARD, move |host| take_or_reuse(Rc::clone(host)).boxed_local()).await
 }
 
-async fn take_or_reuse<H: MirrorHost>(host: Rc<H>, is_fresh: bool) -> Outcome {
+async fn take_or_reuse<H: MirrorHost>(host: Rc<H>) -> Outcome {
     if !host.metadata().is_active() {
         return Err((ErrorCode::NOT_CONTROLLER, "This node is not the active controller.".to_owned()));
     }
-    let (arrival_ms, cache_ms) = (host.now_ms(), millis(CACHE_TICKS * host.mirrors().tick));
+    let arrival_ms = host.now_ms();
     let mut schedule = host.mirrors().cuts.schedule.lock().await;
-    if let Some((begun_ms, completed_ms, outcome)) = &schedule.latest
-        && (*begun_ms > arrival_ms || !is_fresh && arrival_ms - *completed_ms < cache_ms)
+    if let Some((begun_ms, outcome)) = &schedule.latest
+        && *begun_ms > arrival_ms
     {
         return outcome.clone();
     }
@@ -84,7 +82,7 @@ async fn take_or_reuse<H: MirrorHost>(host: Rc<H>, is_fresh: bool) -> Outcome {
     let outcome = result.map_err(|failure| {
         (ErrorCode::COORDINATOR_NOT_AVAILABLE, format!("Cannot take a cut: {}.", failure.cause))
     });
-    schedule.latest = Some((begun_ms, host.now_ms(), outcome.clone()));
+    schedule.latest = Some((begun_ms, outcome.clone()));
     outcome
 }
 

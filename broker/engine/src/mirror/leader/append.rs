@@ -18,7 +18,7 @@ use storage::{ActiveProducer, AppendContext, LeaderEpoch, Offset};
 
 use super::fetcher::{Entry, Failure, Fetcher};
 use super::partition::Partition;
-use super::verify::{confirm, unreadable};
+use super::verify::{Confirmation, confirm, unreadable};
 use super::{reports, ticks_ms};
 use crate::data::leader_log::LeaderLog;
 use crate::mirror::MirrorHost;
@@ -106,13 +106,21 @@ impl<H: MirrorHost> Fetcher<H> {
 
     /// Completes the verification if necessary, and notes the source's offsets. Returns whether the log has no
     /// records, or `None` if nothing can be appended yet.
-    async fn check_response(&self, data: &FetchedPartition) -> Result<Option<bool>, Failure> {
+    async fn check_response(&mut self, data: &FetchedPartition) -> Result<Option<bool>, Failure> {
         let Some(entry) = self.entries.get(&data.id).filter(|entry| entry.position.is_some()) else {
             return Ok(None);
         };
         let partition = &entry.partition;
-        if !partition.is_verified.get() && !confirm(&*self.host, entry, data).await? {
-            return Ok(None);
+        if !partition.is_verified.get() {
+            match confirm(&*self.host, entry, data).await? {
+                Confirmation::Confirmed => {}
+                Confirmation::Pending => return Ok(None),
+                Confirmation::Earlier(offset) => {
+                    self.entries.entry(data.id).and_modify(|entry| entry.probe = offset);
+                    self.seek(data.id, Some(offset));
+                    return Ok(None);
+                }
+            }
         }
         let log = writable_log(&*self.host, entry)?;
         partition.is_verified.set(true);

@@ -24,8 +24,9 @@ use crate::mirror::source::{FetchPosition, FetchedPartition, SourceError, Source
 
 const LOGGER: &str = "broker::mirror";
 
-/// The size of a long poll.
-const FETCH_BYTES_MIN: usize = 1 << 20;
+/// The size of a long poll. It shrinks towards the minimum as other fetchers use up the shard's share.
+const POLL_BYTES_MAX: usize = 1 << 20;
+const POLL_BYTES_MIN: usize = 16 << 10;
 /// Enough for 100 MB/s at a round trip of 300 ms.
 const FETCH_BYTES_MAX: usize = 32 << 20;
 /// All fetchers of a shard grow only within this fraction (1/n) of its budget.
@@ -52,6 +53,7 @@ impl Inbox {
             retry_ms: MonotonicMs::default(),
             failures: 0,
             is_epoch_confirmed: false,
+            probe: Offset::ZERO,
             target: None,
         });
         self.added.wake();
@@ -76,6 +78,8 @@ pub(super) struct Entry {
     failures: u32,
     /// Whether the source has confirmed the epoch of the last record.
     pub is_epoch_confirmed: bool,
+    /// The offset from which records are fetched to verify the log.
+    pub probe: Offset,
     /// An end offset of the source, and the wall-clock time at which it was seen.
     target: Option<(Offset, i64)>,
 }
@@ -183,7 +187,7 @@ impl<H: MirrorHost> Fetcher<H> {
             // A large fetch does not wait for long, so an idle source holds little memory.
             let mut reserved = self.reserve(self.fetch_bytes(&fetched));
             let has_errors = fetched.iter().any(|data| data.error != ErrorCode::NONE);
-            let is_brief = reserved.bytes > FETCH_BYTES_MIN || has_errors;
+            let is_brief = reserved.bytes > POLL_BYTES_MAX || has_errors;
             let max_wait = (if is_brief { tick / 50 } else { tick / 2 }).min(until_retry.unwrap_or(tick));
             let mut request = SourceFetch { max_bytes: reserved.bytes, max_wait, ..SourceFetch::default() };
             for (id, change) in std::mem::take(&mut self.changes) {
@@ -250,7 +254,8 @@ impl<H: MirrorHost> Fetcher<H> {
         let share = (budget.total_bytes() / BUDGET_DIVISOR) as usize;
         // The other half is for the response that is being appended.
         let wanted = (previous_bytes * 4).min(FETCH_BYTES_MAX).min(share / 2).min(share.saturating_sub(used));
-        let bytes = if budget.has_available(wanted) { wanted.max(FETCH_BYTES_MIN) } else { FETCH_BYTES_MIN };
+        let poll_bytes = (share.saturating_sub(used) / 16).clamp(POLL_BYTES_MIN, POLL_BYTES_MAX);
+        let bytes = if budget.has_available(wanted) { wanted.max(poll_bytes) } else { poll_bytes };
         if self.link.limiter.is_limited() { bytes.min(self.link.limiter.read_bytes_max()) } else { bytes }
     }
 

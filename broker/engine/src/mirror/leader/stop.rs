@@ -6,6 +6,8 @@ use coord::metadata::MetadataImage;
 use coord::metadata::mirror::{Fork, LeaderEvent, PartitionState, Phase, Problem, Switch};
 use coord::mirror::ProducerIdMap;
 use coord::planted::PlantedBug;
+use storage::disk::Disk;
+use storage::{LeaderEpoch, PartitionLog};
 
 use super::append::{append_marker, fill, open_transactions};
 use super::partition::Partition;
@@ -87,15 +89,20 @@ fn end_transactions<H: MirrorHost>(
     }
     // A replica may hold later copies from an earlier leader, with transactions that nobody would end. A batch
     // of this epoch replaces them. A promotion has copied all that there is.
-    let is_sealed =
-        log.log().latest_leader_epoch() >= Some(partition.leader_epoch) || partition.leader_epoch.0 == 0;
-    if switch != Switch::Promote && !is_sealed && has_followers(&image, partition) {
+    if switch != Switch::Promote && followers_may_have_tail(&image, log.log(), partition.leader_epoch) {
         let end = log.log().offsets().log_end_offset;
         fill(host, partition, &log, &[], end.next()).map_err(|error| partition.append_problem(error))?;
     }
     Ok(Some(*fork))
 }
 
-fn has_followers(image: &MetadataImage, partition: &Partition) -> bool {
-    image.partition(partition.id).is_some_and(|state| state.replicas.len() > 1)
+/// Whether a follower may have records of an earlier epoch beyond the leader's log end. It keeps them until the
+/// leader of `epoch` appends, and would commit them if it were elected.
+pub(in crate::mirror) fn followers_may_have_tail<D: Disk>(
+    image: &MetadataImage,
+    log: &PartitionLog<D>,
+    epoch: LeaderEpoch,
+) -> bool {
+    let is_sealed = log.latest_leader_epoch() >= Some(epoch) || epoch.0 == 0;
+    !is_sealed && image.partition(log.id()).is_some_and(|state| state.replicas.len() > 1)
 }

@@ -1,7 +1,7 @@
 //! Checks that a log is a prefix of the source's, before a partition is fetched again.
 //!
 //! The source must have the last record's epoch up to the log end, and the first fetch must return the last
-//! batch again. The epoch check finds an unclean election even where compaction has removed that batch. The
+//! batch again, or the last one that compaction has left. The epoch check finds an unclean election. The
 //! comparison finds records that were replaced within an epoch, as after a power failure or a restore.
 
 use std::cmp::Ordering;
@@ -19,6 +19,9 @@ use super::fetcher::{Entry, Failure, Fetcher};
 use super::partition::Partition;
 use crate::mirror::MirrorHost;
 use crate::mirror::source::FetchedPartition;
+
+/// How much further back each fetch of a comparison starts.
+const PROBE_FACTOR: i64 = 16;
 
 impl<H: MirrorHost> Fetcher<H> {
     /// Checks the epochs of the partitions whose backoff has passed, and adds them to the session.
@@ -68,6 +71,7 @@ impl<H: MirrorHost> Fetcher<H> {
                     Ok(()) => {
                         entry.is_epoch_confirmed = last_epoch.is_some() && epoch_end.is_some();
                         let last_offset = Offset(entry.end.0 - 1);
+                        entry.probe = last_offset;
                         self.seek(id, Some(last_offset));
                     }
                 },
@@ -153,45 +157,77 @@ fn shorter_source(source_end: Offset, end: Offset) -> String {
     format!("the source's log ends at offset {source_end}, but was copied up to offset {end}")
 }
 
-/// Compares the log's last batch with the first response. Returns `false` if the source has not returned that
-/// batch yet, as while the high watermark of its new leader lags.
+/// What a response says about a log that is not verified yet.
+pub(super) enum Confirmation {
+    Confirmed,
+    /// The source has not returned the log's end yet, as while the high watermark of its new leader lags.
+    Pending,
+    /// Compaction has removed the fetched part of the log from the source, so the fetch restarts at this offset.
+    Earlier(Offset),
+}
+
+/// Compares the log with the last batch that the source has below its end.
 pub(super) async fn confirm<H: MirrorHost>(
     host: &H,
     entry: &Entry,
     data: &FetchedPartition,
-) -> Result<bool, Failure> {
+) -> Result<Confirmation, Failure> {
     let (partition, end, last_offset) = (&entry.partition, entry.end, Offset(entry.end.0 - 1));
     if data.log_start_offset >= end {
-        return Ok(true);
+        return Ok(Confirmation::Confirmed);
     }
-    let unreadable = |error| unreadable(partition, ConvertError::Unreadable { offset: last_offset.0, error });
-    let mut batches = iter_batches(&data.records).allow_truncated_tail();
-    let found = batches.find(|batch| batch.as_ref().map_or(true, |batch| batch.next_offset() >= end.0));
-    let Some(source) = found.transpose().map_err(unreadable)? else { return Ok(false) };
-    source.check_crc().map_err(unreadable)?;
     let log = partition.log(host)?.log().clone();
-    // After a reconnect, idle partitions must not all download their last chunks.
-    if log.offsets().log_start_offset >= end || log.is_remote(last_offset) && entry.is_epoch_confirmed {
-        return Ok(true);
+    let (log_start, is_compacted) = (log.offsets().log_start_offset, log.config().cleanup_compact);
+    let unreadable = |error| unreadable(partition, ConvertError::Unreadable { offset: last_offset.0, error });
+    let (mut source, mut reaches_end) = (None, false);
+    let mut batches = iter_batches(&data.records).allow_truncated_tail();
+    while !reaches_end && let Some(batch) = batches.next().transpose().map_err(unreadable)? {
+        batch.check_crc().map_err(unreadable)?;
+        reaches_end = batch.next_offset() >= end.0;
+        if batch.base_offset() < end.0 && (!is_compacted || batch.record_count() > 0) {
+            source = Some(batch);
+        }
     }
-    host.timeout(host.mirrors().tick, log.wait_for_download(last_offset)).await;
+    if !reaches_end && source.is_none_or(|_| entry.probe == last_offset) {
+        return Ok(Confirmation::Pending);
+    }
+    let offset = source.map_or(last_offset, |batch| Offset(batch.last_offset()).min(last_offset));
+    // After a reconnect, idle partitions must not all download their last chunks.
+    if log_start > offset
+        || source.is_some() && offset == last_offset && log.is_remote(offset) && entry.is_epoch_confirmed
+    {
+        return Ok(Confirmation::Confirmed);
+    }
+    if source.is_none() && is_compacted {
+        let earlier = Offset(end.0.saturating_sub((end - entry.probe).saturating_mul(PROBE_FACTOR)));
+        let earlier = earlier.max(log_start).max(data.log_start_offset);
+        return Ok(if earlier < entry.probe {
+            Confirmation::Earlier(earlier)
+        } else {
+            Confirmation::Confirmed
+        });
+    }
+    host.timeout(host.mirrors().tick, log.wait_for_download(offset)).await;
     let unavailable = |cause: &dyn std::fmt::Display| {
         partition
             .problem(ProblemKind::Append, format!("cannot compare the local log with the source's: {cause}"))
     };
-    let read = log.read(last_offset, end, 1, true).await.map_err(|error| unavailable(&error))?;
+    let read = log.read(offset, end, 1, true).await.map_err(|error| unavailable(&error))?;
     let local = read.slices.first().and_then(|bytes| BatchView::parse(bytes).ok());
-    let local = local.ok_or_else(|| unavailable(&"its last batch is not readable yet"))?;
-    let is_compacted = log.config().cleanup_compact;
-    let is_different = match source.base_offset() < end.0 {
-        true => compare(&local, &source, is_compacted).map_err(unreadable)? == Verdict::Different,
-        false => !is_compacted && local.record_count() > 0,
+    let is_different = match (local, source) {
+        (None, _) if offset == last_offset => {
+            return Err(unavailable(&"its last batch is not readable yet").into());
+        }
+        (Some(local), Some(source)) if local.base_offset() <= offset.0 => {
+            compare(&local, &source, is_compacted).map_err(unreadable)? == Verdict::Different
+        }
+        (local, _) => !is_compacted && local.is_some_and(|local| local.record_count() > 0),
     };
     match is_different {
-        true => Err(Failure::Diverged(format!(
-            "the source has lost or replaced the record at offset {last_offset}"
-        ))),
-        false => Ok(true),
+        true => {
+            Err(Failure::Diverged(format!("the source has lost or replaced the record at offset {offset}")))
+        }
+        false => Ok(Confirmation::Confirmed),
     }
 }
 

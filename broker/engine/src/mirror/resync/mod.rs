@@ -17,14 +17,15 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use coord::metadata::mirror::{
-    LeaderEvent, LeaderReport, MirrorPartition, PartitionState, Problem, ProblemKind, Resync,
+    LeaderEvent, LeaderReport, MirrorPartition, PartitionState, Problem, ProblemKind, Resync, Truncation,
 };
 use coord::planted::PlantedBug;
 use futures::future::LocalBoxFuture;
 use protocol::records::BatchError;
 use storage::{LeaderEpoch, PartitionLog, ReadError, TopicIdPartition};
-use tokio::sync::Semaphore;
+use tokio::sync::{Mutex, Semaphore};
 
+use super::leader::followers_may_have_tail;
 use super::source::{Source, SourceError};
 use super::{MirrorHost, control};
 
@@ -40,6 +41,8 @@ pub(super) struct State {
     /// Separate, so that a slow source does not delay a failover.
     comparing: Semaphore,
     saving: Semaphore,
+    /// Held while batches are decompressed that are much larger than a read.
+    expanding: Mutex<()>,
     /// The reports for the next request, each with the state that it is meant for.
     reports: RefCell<BTreeMap<TopicIdPartition, (LeaderReport, PartitionState)>>,
     is_reporting: Cell<bool>,
@@ -50,6 +53,7 @@ impl Default for State {
         State {
             comparing: Semaphore::new(CONCURRENCY),
             saving: Semaphore::new(CONCURRENCY),
+            expanding: Mutex::default(),
             reports: RefCell::default(),
             is_reporting: Cell::default(),
         }
@@ -137,6 +141,12 @@ impl<H: MirrorHost> Attempt<H> {
         let planned = version();
         self.host.store().all_durable().await.map_err(ReadError::from)?;
         let event = match self.find_end(resync, source).await? {
+            // Only an unclean epoch makes followers drop the uncommitted records of this cluster's producers.
+            None if matches!(resync, Resync::ToSource(_))
+                && followers_may_have_tail(&self.host.image(), &self.log, self.leader_epoch) =>
+            {
+                LeaderEvent::Saved(Truncation::at(self.log.offsets().log_end_offset, self.leader_epoch))
+            }
             None => LeaderEvent::Resynced,
             Some(end) => {
                 let _permit = self.host.mirrors().resync.saving.acquire().await;
@@ -147,10 +157,27 @@ impl<H: MirrorHost> Attempt<H> {
                 LeaderEvent::Saved(plan.truncation)
             }
         };
+        if let LeaderEvent::Saved(truncation) = &event {
+            self.check_intact(truncation).await?;
+        }
         if version() != planned {
             return Err(ResyncError::Outdated);
         }
         self.complete(event).await
+    }
+
+    /// Fails if the kept records are damaged: a truncation makes this replica the only complete one.
+    async fn check_intact(&self, truncation: &Truncation) -> Result<(), ResyncError> {
+        if truncation.restarts {
+            return Ok(());
+        }
+        if (self.log.local_start_offset()..self.log.offsets().log_end_offset).contains(&truncation.end) {
+            self.host.store().check_truncation(&self.log.id(), truncation.end).await?;
+        }
+        match self.log.is_damaged() {
+            true => Err(ResyncError::Blocked("its log is damaged, and must be repaired first".to_owned())),
+            false => Ok(()),
+        }
     }
 
     /// Reports `event` until the partition's state changes.

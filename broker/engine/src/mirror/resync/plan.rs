@@ -129,11 +129,11 @@ impl<H: MirrorHost> Attempt<H> {
     /// Plans the removal of the records from `end` on.
     pub(super) async fn plan(&self, resync: Resync, mut end: Offset) -> Result<Plan, ResyncError> {
         let (log, leader_epoch) = (&self.log, self.leader_epoch);
-        let restart = |end| {
-            let truncation = Truncation { end, restarts: true, stable_end: end, leader_epoch };
-            Ok(Plan { truncation, open: BTreeMap::new() })
-        };
         let (log_start, has_source) = (log.exact_log_start_offset()?, matches!(resync, Resync::ToSource(_)));
+        let replaced_from = has_source.then_some(end);
+        let at = |end| Truncation { replaced_from, ..Truncation::at(end, leader_epoch) };
+        let restart =
+            |end| Ok(Plan { truncation: Truncation { restarts: true, ..at(end) }, open: BTreeMap::new() });
         if has_source && (end <= log_start || log.may_be_compacted_beyond(end)) {
             return restart(Offset::ZERO);
         } else if end <= log_start {
@@ -155,14 +155,25 @@ impl<H: MirrorHost> Attempt<H> {
             {
                 return restart(Offset::ZERO);
             } else if !is_evicted {
-                return Ok(Plan {
-                    truncation: Truncation { end, restarts: false, stable_end, leader_epoch },
-                    open,
-                });
+                let removed_ms = self.first_timestamp(end).await?;
+                return Ok(Plan { truncation: Truncation { stable_end, removed_ms, ..at(end) }, open });
             }
             // Other transactions may be open there.
             end = stable_end;
         }
+    }
+
+    /// The timestamp of the first batch with records from `offset` on, if the topic is compacted.
+    async fn first_timestamp(&self, mut offset: Offset) -> Result<Option<i64>, ResyncError> {
+        while self.log.config().cleanup_compact
+            && let Some((batches, next)) = self.read(offset..self.log.offsets().log_end_offset).await?
+        {
+            if let Some(batch) = iter_batches(&batches).flatten().find(|batch| batch.record_count() > 0) {
+                return Ok(Some(batch.max_timestamp()));
+            }
+            offset = next;
+        }
+        Ok(None)
     }
 
     /// The transactions that are open at the end of `kept`. Each is still open or continues in the suffix.

@@ -3,6 +3,7 @@
 //! new history may abort them.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use coord::config::{MIRROR_ROLE, ROLE_DIVERGED};
@@ -10,6 +11,7 @@ use coord::metadata::decide::DecideContext;
 use coord::metadata::decide::mirrors::{create_diverged_topic, diverged_topic_name};
 use coord::metadata::mirror::LeaderEvent;
 use protocol::client::isolation::AbortedTransactions;
+use protocol::compression::CompressionError;
 use protocol::messages::fetch::AbortedTransaction;
 use protocol::records::{
     BatchBuilder, BatchError, BatchOptions, BatchView, RecordHeader, RecordIter, decompress, iter_batches,
@@ -38,7 +40,7 @@ struct Piece {
     open_at_end: BTreeMap<i64, Offset>,
     /// The first offsets of the transactions that have no marker at all.
     open: BTreeMap<i64, Offset>,
-    aborted: AbortedTransactions,
+    aborted: Vec<AbortedTransaction<'static>>,
     /// The uncompressed size at which a batch is full.
     max_bytes: usize,
 }
@@ -72,12 +74,12 @@ impl<H: MirrorHost> Attempt<H> {
                 end,
                 open_at_end: plan.open.clone(),
                 open: open.clone(),
-                aborted: AbortedTransactions::new(Some(&aborted.collect::<Vec<_>>())),
+                aborted: aborted.collect(),
                 max_bytes: READ_BYTES
                     .min(log.config().segment_bytes as usize / 4)
                     .min(log.config().max_message_bytes as usize),
             };
-            for batch in self.host.offload(move || piece.convert()).await? {
+            for batch in self.convert(Arc::new(piece)).await? {
                 let id = match target {
                     Some(id) => id,
                     None => *target.insert(self.create_target().await?),
@@ -92,6 +94,24 @@ impl<H: MirrorHost> Attempt<H> {
             broker_log::warn!(topic, partition, from = end.0, to = log_end.0, "saved divergent records");
         }
         Ok(())
+    }
+
+    /// Converts a piece with increasing limits on a decompressed batch, and charges the budget for each.
+    async fn convert(&self, piece: Arc<Piece>) -> Result<Vec<Bytes>, BatchError> {
+        let (mut limit, mut charge, mut guard) = (4 * READ_BYTES, self.host.fetch_budget().charge(), None);
+        loop {
+            charge.set(2 * limit);
+            let piece = Arc::clone(&piece);
+            match self.host.offload(move || piece.convert(limit)).await {
+                Err(BatchError::Compression(CompressionError::TooLarge { .. }))
+                    if limit < DECOMPRESSED_BYTES_MAX => {}
+                converted => return converted,
+            }
+            if guard.is_none() {
+                guard = Some(self.host.mirrors().resync.expanding.lock().await);
+            }
+            limit *= 4;
+        }
     }
 
     /// Returns the partition of `NAME.diverged`, once the controller has created it.
@@ -136,11 +156,11 @@ impl<H: MirrorHost> Attempt<H> {
 
 impl Piece {
     /// The outcome of the batch's transaction; `None` if the batch is not saved.
-    fn outcome(&mut self, batch: &BatchView<'_>) -> Option<&'static str> {
+    fn outcome(&self, aborted: &mut AbortedTransactions, batch: &BatchView<'_>) -> Option<&'static str> {
         let is_in = |transactions: &BTreeMap<i64, Offset>| {
             transactions.get(&batch.producer_id()).is_some_and(|first| first.0 < batch.next_offset())
         };
-        let outcome = match self.aborted.is_aborted(batch) {
+        let outcome = match aborted.is_aborted(batch) {
             _ if batch.is_control() => return None,
             true => "aborted",
             false if !batch.is_transactional() => "none",
@@ -152,15 +172,19 @@ impl Piece {
     }
 
     /// Builds the batches for `NAME.diverged`. They keep their codec, so that a large record still fits.
-    fn convert(mut self) -> Result<Vec<Bytes>, BatchError> {
-        let (bytes, partition) = (self.batches.clone(), self.partition.to_string());
+    fn convert(&self, decompressed_bytes_max: usize) -> Result<Vec<Bytes>, BatchError> {
+        let (mut aborted, partition) =
+            (AbortedTransactions::new(Some(&self.aborted)), self.partition.to_string());
         let (mut converted, mut current) = (Vec::new(), None::<(_, BatchBuilder)>);
-        for batch in iter_batches(&bytes) {
+        for batch in iter_batches(&self.batches) {
             let batch = batch?;
             batch.check_crc()?;
-            let Some(outcome) = self.outcome(&batch).filter(|_| batch.record_count() > 0) else { continue };
+            let Some(outcome) = self.outcome(&mut aborted, &batch).filter(|_| batch.record_count() > 0)
+            else {
+                continue;
+            };
             let (compression, epoch) = (batch.compression()?, batch.leader_epoch().to_string());
-            let payload = decompress(&batch, DECOMPRESSED_BYTES_MAX)?;
+            let payload = decompress(&batch, decompressed_bytes_max)?;
             for record in RecordIter::new(&batch, &payload) {
                 let record = record?;
                 if record.offset < self.log_start.0 {

@@ -22,6 +22,11 @@ use super::source::{Source, SourceError};
 use super::{BoxedDecision, MirrorHost};
 use crate::controller::commands::submit;
 
+/// A bucket is reported once its newest restore point is this many intervals old.
+const MISSED_POINTS_MAX: i64 = 5;
+/// Allows for the time that a point takes, and for clock skew.
+const POINT_INTERVAL_MS_MIN: i64 = 6_000;
+
 /// The settings of this cluster that copies depend on.
 #[derive(Debug, Clone, Copy)]
 pub struct LocalRules {
@@ -109,6 +114,13 @@ impl Sync {
         let (name, definition) = (&mirror.name, &mirror.status.definition);
         let mut pass = Pass { host, name, definition, source, problems: Vec::new() };
         let cluster = source.describe(None).await?;
+        if let Some((time_ms, interval_ms)) = cluster.point_ms
+            && host.wall_clock_ms().0 - time_ms > MISSED_POINTS_MAX * interval_ms.max(POINT_INTERVAL_MS_MIN)
+        {
+            let text = "The bucket has no recent complete restore point, so the lag is unknown. Check the source's \
+                        health, or fail over if it is lost.";
+            pass.report(ProblemKind::Source, "", text);
+        }
         let mut survey = pass.survey(&cluster).await?;
         // Listed after the topics, so that it has the ACLs that a new topic had when it was created.
         let acls = pass.list_acls().await;

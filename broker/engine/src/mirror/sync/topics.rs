@@ -6,7 +6,7 @@ use coord::config::{MIGRATION_SOURCE, MIRROR_ROLE, ROLE_COPY, ROLE_FENCED};
 use coord::metadata::MetadataImage;
 use coord::metadata::decide::mirrors::{CopyOutcomes, configure_copies, create_copies, grow_copies};
 use coord::metadata::decide::{CreatePartitions, CreateTopicsOptions, MAX_PARTITIONS_PER_REQUEST, NewTopic};
-use coord::metadata::mirror::ProblemKind;
+use coord::metadata::mirror::{Phase, ProblemKind};
 use coord::mirror::{Selection, SourceConfig, configs};
 use coord::names;
 use protocol::ErrorCode;
@@ -87,6 +87,9 @@ impl<H: MirrorHost> Pass<'_, H> {
             let mut described = self.source.topic_configs(names).await?.into_iter();
             for (source, partitions) in chunk.iter().copied() {
                 let configs = described.next().unwrap_or(Err(ErrorCode::UNKNOWN_SERVER_ERROR));
+                if partitions > 0 && configs.as_deref().is_ok_and(is_copy) {
+                    self.on_read_only_source(&source.name);
+                }
                 match (self.config_changes(&source.name, partitions > 0, configs), partitions) {
                     (Ok(configs), 0) => survey.new.push(Surveyed { source, partitions, configs }),
                     (Err(cause), 0) => self.skip(&source.name, &cause),
@@ -105,7 +108,25 @@ impl<H: MirrorHost> Pass<'_, H> {
                 }
             }
         }
+        // Configs are described by name, so those of a recreated topic must not reach the kept copy.
+        if survey.linked.iter().any(|topic| !topic.configs.is_empty()) {
+            let ids: BTreeSet<_> = self.source.describe(None).await?.topics.iter().map(|it| it.id).collect();
+            survey.linked.retain(|topic| ids.contains(&topic.source.id));
+        }
         Ok(survey)
+    }
+
+    /// Reports a copy whose source rejects producers too, unless this mirror has fenced it.
+    fn on_read_only_source(&mut self, topic: &str) {
+        let name = self.name;
+        if self.host.image().mirrors().get(name).is_some_and(|it| it.status.phase == Phase::Mirroring) {
+            let text = format!(
+                "Topic {topic} is read-only in the source too. If no other cluster accepts its producers, as after a \
+                 restored disk has undone a switch, run 'brokerctl mirror failover {name}' against the cluster with the \
+                 newest records."
+            );
+            self.report(ProblemKind::NotWritable, topic, text);
+        }
     }
 
     /// The source topics that have or may get a copy, each with the copy's partition count.

@@ -1,8 +1,10 @@
 //! TakeCut (key 20062): a consistent state of this cluster, for another cluster's mirror.
 
 use broker_engine::mirror::cuts;
-use coord::metadata::mirror::Cut;
+use broker_engine::mirror::source::too_many_offsets;
+use coord::metadata::mirror::{Cut, GroupOffsets};
 use coord::security::{Operation, ResourceType};
+use protocol::ErrorCode;
 use protocol::messages::{TakeCutRequest, TakeCutResponse};
 use storage::remote::codec::Document;
 
@@ -11,7 +13,7 @@ use crate::api::call::{Call, HandlerResult};
 
 pub(crate) async fn handle(call: Call) -> HandlerResult {
     let request: TakeCutRequest<'_> = call.decode()?;
-    call.respond(&match take(&call, request.is_fresh).await {
+    call.respond(&match take(&call, usize::try_from(request.offset_bytes_max).unwrap_or(usize::MAX)).await {
         Ok(cut) => TakeCutResponse { cut: Vec::from(cut.to_bytes()).into(), ..Default::default() },
         Err((code, message)) => {
             TakeCutResponse { error_code: code.0, error_message: Some(message.into()), ..Default::default() }
@@ -20,10 +22,10 @@ pub(crate) async fn handle(call: Call) -> HandlerResult {
 }
 
 /// The cut has only the topics that the client may read, and the groups that it may describe.
-async fn take(call: &Call, is_fresh: bool) -> Result<Cut, Rejection> {
+async fn take(call: &Call, max_bytes: usize) -> Result<Cut, Rejection> {
     super::authorize(call, &[Operation::Describe])?;
     super::check_finalized(call)?;
-    let mut cut = cuts::take(&call.shard, is_fresh).await?;
+    let mut cut = cuts::take(&call.shard).await?;
     let image = call.shard.image();
     cut.ends.retain(|id, _| {
         let topic = image.topic_by_id(*id);
@@ -33,5 +35,8 @@ async fn take(call: &Call, is_fresh: bool) -> Result<Cut, Rejection> {
     for group in &mut cut.groups {
         group.offsets.retain(|offset| cut.ends.contains_key(&offset.id.topic_id));
     }
-    Ok(cut)
+    match cut.groups.iter().map(GroupOffsets::bytes).sum::<usize>() <= max_bytes {
+        true => Ok(cut),
+        false => Err((ErrorCode::OFFSET_METADATA_TOO_LARGE, too_many_offsets(max_bytes))),
+    }
 }

@@ -1,13 +1,18 @@
 //! The ACLs, quotas and schema contexts that a mirror copies, and therefore owns.
 
+use std::collections::BTreeSet;
+
+use coord_base::config::ROLE_DIVERGED;
 use coord_base::error::CoordError;
-use coord_base::security::AclBinding;
+use coord_base::security::acl::{AclBinding, ResourceType};
+use coord_base::security::acls::Acls;
 use coord_base::security::quotas::{QuotaEntity, QuotaKey, QuotaValue};
 
+use super::diverged_topic_name;
 use super::topics::copying_mirror;
 use crate::decide::security::with_security_enabled;
 use crate::mirror::{CopiedEntry, MirrorChange};
-use crate::{Decision, MetadataImage, MetadataRecord};
+use crate::{Decision, MetadataImage, MetadataRecord, TopicImage};
 
 /// A validated change of an entry that the mirror owns, or comes to own.
 #[derive(Debug, Clone, PartialEq)]
@@ -15,6 +20,21 @@ pub enum AccessChange {
     /// Adds or removes an ACL. One that another mirror also owns is not removed.
     Acl(AclBinding, bool),
     Quota(QuotaEntity, QuotaKey, Option<f64>),
+}
+
+/// The entries of `acls` that apply to a topic of this cluster's own: one that is not internal, not `is_copy`, and
+/// not the `NAME.diverged` of a copy.
+pub fn acls_of_other_topics(
+    image: &MetadataImage,
+    acls: &Acls,
+    is_copy: &dyn Fn(&TopicImage) -> bool,
+) -> BTreeSet<AclBinding> {
+    let (copies, others): (Vec<_>, Vec<_>) = image.topics().partition(|topic| is_copy(topic));
+    let saved: BTreeSet<_> = copies.into_iter().map(|topic| diverged_topic_name(topic)).collect();
+    let is_saved =
+        |topic: &TopicImage| topic.mirror_role() == Some(ROLE_DIVERGED) && saved.contains(&*topic.name);
+    let own = others.into_iter().filter(|topic| !topic.is_internal() && !is_saved(topic));
+    own.flat_map(|topic| acls.for_resource(ResourceType::Topic, &topic.name)).cloned().collect()
 }
 
 /// Applies the changes in order. Replies with those that affect more than the ownership.

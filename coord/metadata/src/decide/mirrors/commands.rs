@@ -11,8 +11,8 @@ use crate::MetadataImage;
 use crate::decide::Decision;
 use crate::health::pluralize;
 use crate::mirror::{
-    Definition, MISSED_COMPACTION, Mirror, MirrorChange, MirrorStatus, PartitionState, Phase, ProblemKind,
-    Resync, SourceLocation, Switch, topics_text,
+    Definition, MISSED_COMPACTION, Mirror, MirrorChange, MirrorStatus, PartitionState, Phase, Problem,
+    ProblemKind, Resync, SourceLocation, Switch, topics_text,
 };
 
 const NAME_BYTES_MAX: usize = 64;
@@ -21,7 +21,8 @@ const NAME_BYTES_MAX: usize = 64;
 #[derive(Debug, Clone)]
 pub enum Command {
     Create(Definition, Peer),
-    Update(Definition),
+    /// With the source's cluster id, which a restore from a backup changes.
+    Update(Definition, String),
     Pause,
     Resume,
     /// `reverse` defines the source's mirror of this cluster.
@@ -79,7 +80,7 @@ pub fn alter_mirror(
             edit.set_status(source.status(definition, Phase::Mirroring));
             Ok(())
         }
-        Command::Update(definition) => edit.update(mirror?, definition),
+        Command::Update(definition, cluster_id) => edit.update(mirror?, definition, cluster_id),
         Command::Pause => edit.pause(mirror?),
         Command::Resume => edit.resume(mirror?),
         Command::Promote { reverse, min_generation } => edit.promote(mirror?, reverse, min_generation),
@@ -115,7 +116,12 @@ impl Edit<'_> {
         self.set_status(MirrorStatus { phase, ..mirror.status.clone() });
     }
 
-    pub(super) fn update(&mut self, mirror: &Mirror, definition: Definition) -> Result<(), CoordError> {
+    pub(super) fn update(
+        &mut self,
+        mirror: &Mirror,
+        definition: Definition,
+        source_cluster_id: String,
+    ) -> Result<(), CoordError> {
         let status = &mirror.status;
         if matches!(status.phase, Phase::Promoting | Phase::Resuming)
             && matches!(definition.source, SourceLocation::Bucket(_))
@@ -124,7 +130,13 @@ impl Edit<'_> {
         }
         let verb = if definition == status.definition { "already has" } else { "uses" };
         self.effect(format!("Mirror {} {verb} these settings.", self.name));
-        self.set_status(MirrorStatus { definition, ..status.clone() });
+        if source_cluster_id != status.source_cluster_id {
+            let old = &status.source_cluster_id;
+            self.effect(format!(
+                "Its source is now cluster {source_cluster_id}, which was restored from {old}."
+            ));
+        }
+        self.set_status(MirrorStatus { definition, source_cluster_id, ..status.clone() });
         Ok(())
     }
 
@@ -168,6 +180,9 @@ impl Edit<'_> {
             Phase::Mirroring | Phase::Resuming => {}
             Phase::Promoting | Phase::Stopping(Switch::Promote) | Phase::Stopped(Switch::Promote) => {
                 self.effect(format!("The promotion of mirror {} has already been requested.", self.name));
+                if reverse.source != SourceLocation::Unknown && status.reverse != Some(reverse) {
+                    self.warn("The earlier --reverse-from stays. Change it with 'brokerctl mirror update' in the source.");
+                }
                 return Ok(());
             }
             _ => return wrong_phase(mirror, "promote"),
@@ -183,6 +198,18 @@ impl Edit<'_> {
                 "The copies of {} have diverged from the source. Run 'brokerctl mirror resync {}' first.",
                 topics_text(&diverged),
                 self.name
+            ));
+        }
+        // The problem may predate the deletion of the copy.
+        let is_gone = |problem: &&Problem| {
+            let local = self.image.topic(&problem.topic);
+            problem.kind == ProblemKind::SourceTopicGone
+                && local.is_some_and(|it| mirror.topics.contains_key(&it.id))
+        };
+        if let Some(gone) = mirror.problems.iter().find(is_gone) {
+            return invalid(format!(
+                "The promotion could not confirm that all records are copied. {}",
+                gone.message
             ));
         }
         let count = pluralize(mirror.topics.len(), "topic");
@@ -273,6 +300,7 @@ impl Edit<'_> {
             let resync = Resync::ToCut(end.map_or(Offset::ZERO, |end| end.offset));
             (!is_absent(topic.source_topic_id)).then_some(PartitionState::Resyncing(resync))
         });
+        self.warn_of_taken_names(mirror.topics.keys().copied().collect());
         self.effect(
             "Records and group offsets return to the newest cut. Later records move to TOPIC.diverged.",
         );
@@ -314,6 +342,7 @@ impl Edit<'_> {
             self.effect("No partition has diverged.");
             return Ok(());
         }
+        self.warn_of_taken_names(mirror.topics.keys().copied().collect());
         let count = pluralize(count, "partition");
         self.effect(format!("In {count}, records that the source lacks move to TOPIC.diverged."));
         if mirror.cut.is_some() {

@@ -21,16 +21,18 @@ use std::sync::Arc;
 
 pub use access::*;
 pub use commands::{Command, Outcome, alter_mirror};
-use coord_base::config::MIRROR_ROLE;
+use coord_base::config::{MIRROR_ROLE, ROLE_DIVERGED};
 use coord_base::error::CoordError;
 pub use peers::{Failback, Link, Peer, PeerSwitch};
 pub use progress::{Progress, advance_mirror, suspend_mirrors};
 pub use reports::report_mirrors;
 pub use topics::*;
-pub use truncation::{create_diverged_topic, diverged_topic_name};
+pub use truncation::{create_diverged_topic, diverged_acls, diverged_topic_name};
 use uuid::Uuid;
 
-use crate::mirror::{Mirror, MirrorChange, MirrorStatus, MirrorTopic, PartitionState};
+use crate::mirror::{
+    Mirror, MirrorChange, MirrorStatus, MirrorTopic, PartitionState, Phase, Problem, ProblemKind,
+};
 use crate::{MetadataImage, MetadataRecord};
 
 /// Collects the records and the outcome of a decision about one mirror.
@@ -54,12 +56,20 @@ impl<'a> Edit<'a> {
         self.records.push(change.record(self.name));
     }
 
-    /// Creates the mirror or replaces its status. The problems of another phase no longer apply.
+    /// Creates the mirror or replaces its status. While the topics stay copies, so do their lasting problems.
     fn set_status(&mut self, status: MirrorStatus) {
         match self.mirror() {
             Some(mirror) if mirror.status == status => return,
             Some(mirror) if mirror.status.phase != status.phase => {
-                let problems = Vec::from_iter(status.unconfirmed_source(self.name));
+                let has_copies = |phase: Phase| phase.is_copying() || phase == Phase::Paused;
+                let is_lasting = |problem: &&Problem| {
+                    use ProblemKind::{NotWritable, SourceTopicGone, Sync, TopicSkipped};
+                    matches!(problem.kind, NotWritable | SourceTopicGone | Sync | TopicSkipped)
+                        && has_copies(mirror.status.phase)
+                        && has_copies(status.phase)
+                };
+                let lasting = mirror.problems.iter().filter(is_lasting).cloned();
+                let problems: Vec<_> = lasting.chain(status.unconfirmed_source(self.name)).collect();
                 if problems != mirror.problems {
                     self.push(MirrorChange::Problems(problems));
                 }
@@ -99,6 +109,19 @@ impl<'a> Edit<'a> {
             }
         }
         count
+    }
+
+    /// Warns of ordinary topics that have the name in which a resync of these topics would save records.
+    fn warn_of_taken_names(&mut self, topic_ids: Vec<Uuid>) {
+        for topic in topic_ids.into_iter().filter_map(|id| self.image.topic_by_id(id)) {
+            let name = diverged_topic_name(topic);
+            if self.image.topic(&name).is_some_and(|other| other.mirror_role() != Some(ROLE_DIVERGED)) {
+                self.warn(format!(
+                    "Topic {name} was not created by a mirror. If {} has records to save there, it stays read-only until that topic is deleted.",
+                    topic.name
+                ));
+            }
+        }
     }
 
     fn effect(&mut self, text: impl Into<String>) {

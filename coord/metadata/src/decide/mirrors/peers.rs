@@ -4,7 +4,7 @@
 //! remembers the highest generation that it has seen, even that of a canceled promotion, so a delayed fence or
 //! unfence has no effect.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use coord_base::config::{ROLE_COPY, ROLE_FENCED};
@@ -17,8 +17,8 @@ use super::{Edit, invalid};
 use crate::TopicImage;
 use crate::health::pluralize;
 use crate::mirror::{
-    Definition, Fork, Mirror, MirrorChange, MirrorPartition, MirrorStatus, MirrorTopic, PartitionState,
-    Phase, Resync, Switch,
+    CopiedEntry, Definition, Fork, Mirror, MirrorChange, MirrorPartition, MirrorStatus, MirrorTopic,
+    PartitionState, Phase, Resync, Switch,
 };
 
 /// The other cluster.
@@ -59,6 +59,8 @@ pub enum PeerSwitch {
     NoMirror,
     /// Some of its topics reject producers.
     NotStopped,
+    /// It has failed over, and leaves this cluster writable.
+    KeepsSource,
     Stopped,
 }
 
@@ -72,6 +74,8 @@ pub struct Failback {
     pub links: Vec<Link>,
     /// The partition counts of the other cluster's topics.
     pub partition_counts: BTreeMap<Uuid, usize>,
+    /// The ACLs and quotas that the peer has copied from this cluster.
+    pub copied: Vec<CopiedEntry>,
 }
 
 fn superseded<T>(mirror: &Mirror) -> Result<T, CoordError> {
@@ -210,10 +214,10 @@ impl<'a> Edit<'a> {
         if let Some(mirror) =
             own.filter(|own| own.status.phase == Phase::Mirroring && own.status.generation > 0)
         {
-            return self.update(mirror, failback.definition);
+            return self.update(mirror, failback.definition, failback.peer.cluster_id);
         }
         check_direction(own, name, &failback)?;
-        let Failback { definition, peer, links, partition_counts, .. } = failback;
+        let Failback { definition, peer, links, partition_counts, copied, .. } = failback;
         let mut by_topic: BTreeMap<Uuid, Link> =
             links.into_iter().map(|link| (link.topic_id, link)).collect();
         // The forks of the latest switch apply.
@@ -257,11 +261,30 @@ impl<'a> Edit<'a> {
                 }
             }
         }
+        self.adopt(copied, &by_topic.keys().copied().collect());
+        self.warn_of_taken_names(by_topic.into_keys().collect());
         let (count, source) = (pluralize(count, "topic"), &status.source_cluster_id);
         self.effect(format!("This cluster rejects producers for {count}, and copies from cluster {source}."));
         self.effect("Records that only this cluster has move to TOPIC.diverged.");
         self.set_status(MirrorStatus { phase: Phase::Mirroring, ..status });
         Ok(())
+    }
+
+    /// Takes ownership of the entries that the peer has copied from here, so that they follow its changes. An ACL
+    /// that also applies to a topic other than the `linked` ones stays this cluster's own.
+    fn adopt(&mut self, entries: Vec<CopiedEntry>, linked: &BTreeSet<Uuid>) {
+        let (image, security) = (self.image, self.image.security());
+        let shared = super::acls_of_other_topics(image, &security.acls, &|topic| linked.contains(&topic.id));
+        for entry in entries {
+            let exists = match &entry {
+                CopiedEntry::Acl(acl) => security.acls.contains(acl) && !shared.contains(acl),
+                CopiedEntry::Quota(entity, key) => security.quotas.get(entity, *key).is_some(),
+                CopiedEntry::SchemaContext(_) | CopiedEntry::Group(_) => false,
+            };
+            if exists {
+                self.push(MirrorChange::Copied(entry, true));
+            }
+        }
     }
 }
 
@@ -287,7 +310,13 @@ fn check_direction(own: Option<&Mirror>, name: &str, failback: &Failback) -> Res
             _ => return wrong_phase(own, "fail back"),
         },
     }
+    let is_unaffected = own.is_none_or(|own| {
+        own.status.phase != Phase::Fenced && own.status.generation < failback.peer.generation
+    });
     match failback.peer_switch {
+        PeerSwitch::KeepsSource if is_unaffected => invalid(format!(
+            "The other cluster has failed over without fencing this one, as in a drill. To end the drill, run 'brokerctl mirror failback {name}' there. To let it take over instead, first run 'brokerctl mirror failover {name}' there."
+        )),
         PeerSwitch::NotStopped => invalid(format!(
             "The other cluster does not accept producers, because its mirror {name} is not stopped. A failback runs in the former source, after a failover or a promotion is complete."
         )),

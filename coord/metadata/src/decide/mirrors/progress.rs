@@ -1,14 +1,16 @@
 //! The steps by which the controller's task advances a mirror, and the suspension of mirrors after a restore.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use storage::{Offset, TopicIdPartition};
 use uuid::Uuid;
 
 use super::Edit;
 use crate::decide::Decision;
 use crate::mirror::{
-    Cut, Mirror, MirrorChange, MirrorStatus, MirrorTopics, PartitionState, Phase, Problem, ProblemKind,
-    Resync, Switch,
+    CopiedEntry, Cut, Mirror, MirrorChange, MirrorPartition, MirrorStatus, MirrorTopics, PartitionState,
+    Phase, Problem, ProblemKind, Resync, Switch,
 };
 use crate::{MetadataImage, MetadataRecord};
 
@@ -18,6 +20,10 @@ pub enum Progress {
     Cut(MirrorTopics, Cut),
     /// Like `Cut`, for the final cut of a promotion.
     Promoted(MirrorTopics, Cut),
+    /// These groups, which the cut lacks, are about to get copied offsets.
+    NewGroups(Vec<String>),
+    /// No group offset exceeds these offsets, from which a resync has replaced records.
+    OffsetsRewound(BTreeMap<TopicIdPartition, Offset>),
     /// The source is no longer fenced.
     Resumed,
     /// The group offsets of these stopped topics are final.
@@ -42,7 +48,21 @@ pub fn advance_mirror(
     let with_phase = |phase| MirrorStatus { phase, ..expected.clone() };
     match (progress, expected.phase) {
         (Progress::Cut(topics, cut), phase) if phase.is_copying() && topics == mirror.topics => {
-            edit.push(MirrorChange::Cut(Some(Arc::new(cut))))
+            let entries = cut.groups.iter().map(|group| CopiedEntry::Group(group.group.clone()));
+            let covered: Vec<_> = entries.filter(|entry| mirror.copied.contains(entry)).collect();
+            edit.push(MirrorChange::Cut(Some(Arc::new(cut))));
+            covered.into_iter().for_each(|entry| edit.push(MirrorChange::Copied(entry, false)));
+        }
+        (Progress::NewGroups(groups), phase) if phase.is_copying() => groups
+            .into_iter()
+            .for_each(|group| edit.push(MirrorChange::Copied(CopiedEntry::Group(group), true))),
+        (Progress::OffsetsRewound(ends), _) => {
+            for (id, end) in ends {
+                if let Some(partition) = mirror.partition(id).filter(|it| it.replaced_from == Some(end)) {
+                    let rewound = MirrorPartition { replaced_from: None, ..partition.clone() };
+                    edit.push(MirrorChange::Partition(id, rewound));
+                }
+            }
         }
         (Progress::Promoted(topics, cut), Phase::Promoting) if topics == mirror.topics => {
             edit.push(MirrorChange::Cut(Some(Arc::new(cut))));

@@ -70,7 +70,7 @@ fn change_state(mirror: &Mirror, current: &MirrorPartition, report: LeaderReport
             next.state = PartitionState::Diverged(reason)
         }
         (LeaderEvent::Resynced, PartitionState::Resyncing(_) | PartitionState::Truncating(_)) => {
-            next = MirrorPartition { caught_up_ms: current.caught_up_ms, ..Default::default() }
+            (next.state, next.source_epochs) = (PartitionState::Copying, Vec::new())
         }
         (LeaderEvent::Stopped(fork), PartitionState::Copying | PartitionState::Diverged(_))
             if matches!(mirror.status.phase, Phase::Stopping(_)) =>

@@ -45,6 +45,7 @@ impl Cluster {
             peer_switch,
             links: links(),
             partition_counts: [(PEER_TOPIC, 1)].into(),
+            copied: Vec::new(),
         }))
     }
 

@@ -3,7 +3,8 @@
 
 use coord_base::config::{MIRROR_ROLE, ROLE_DIVERGED};
 use coord_base::error::CoordError;
-use coord_base::security::acl::{AclBinding, PatternType, ResourceType};
+use coord_base::security::acl::{AclBinding, PatternType, Permission, ResourceType, WILDCARD};
+use coord_base::security::acls::Acls;
 use coord_base::types::LeaderEpoch;
 use storage::TopicIdPartition;
 use uuid::Uuid;
@@ -32,6 +33,33 @@ pub fn diverged_topic_name(topic: &TopicImage) -> String {
         true => format!("{}.diverged", topic.name),
         false => format!("{}.{}.diverged", &topic.name[..207], topic.id.simple()),
     }
+}
+
+/// The literal ACLs that make `NAME.diverged` as protected as `topic` is by `acls`, each with the entry that it
+/// derives from. A grant on a prefix such as `NAME.` does not apply to the topic, so it is denied.
+pub fn diverged_acls<'a>(acls: &'a Acls, topic: &TopicImage) -> Vec<(AclBinding, &'a AclBinding)> {
+    let name = diverged_topic_name(topic);
+    let literal = |origin: &AclBinding| AclBinding {
+        resource_name: name.clone(),
+        pattern_type: PatternType::Literal,
+        ..origin.clone()
+    };
+    let on_topic = |acl: &AclBinding| match acl.pattern_type {
+        PatternType::Prefixed => topic.name.starts_with(&acl.resource_name),
+        PatternType::Literal => [&*topic.name, WILDCARD].contains(&&*acl.resource_name),
+    };
+    let on_topics = || acls.iter().filter(|acl| acl.resource_type == ResourceType::Topic);
+    let mut entries: Vec<_> =
+        on_topics().filter(|acl| on_topic(acl)).map(|acl| (literal(acl), acl)).collect();
+    let is_foreign_grant = |acl: &&AclBinding| {
+        (acl.pattern_type, acl.permission) == (PatternType::Prefixed, Permission::Allow)
+            && name.starts_with(&acl.resource_name)
+            && entries.iter().all(|(granted, _)| *granted != literal(acl))
+    };
+    let denial = |grant| (AclBinding { permission: Permission::Deny, ..literal(grant) }, grant);
+    let denials: Vec<_> = on_topics().filter(is_foreign_grant).map(denial).collect();
+    entries.extend(denials);
+    entries
 }
 
 /// Creates `NAME.diverged` with one partition and the ACLs of `topic`, unless it exists.
@@ -76,29 +104,19 @@ pub fn create_diverged_topic(
         configs.push((MIRROR_ROLE.to_owned(), ROLE_DIVERGED.to_owned()));
     }
     let acls = &image.security().acls;
-    let missing = acls
-        .for_resource(ResourceType::Topic, &topic.name)
-        .filter(|entry| {
-            entry.pattern_type == PatternType::Literal && *entry.resource_name == *topic.name
-                || entry.pattern_type == PatternType::Prefixed && !name.starts_with(&entry.resource_name)
-        })
-        .map(|entry| {
-            Ok(AclBinding {
-                resource_name: name.clone(),
-                pattern_type: PatternType::Literal,
-                ..entry.clone()
-            })
-        });
-    let mut records = crate::decide::create_acls(image, missing.collect())?.records;
+    let (wanted, mirror) = (diverged_acls(acls, topic), image.mirrors().of_topic(topic.id));
+    // A prefix or a wildcard may already cover the new name.
+    let missing = wanted.into_iter().filter(|(entry, origin)| {
+        entry.permission != origin.permission
+            || acls.for_resource(ResourceType::Topic, &name).all(|applied| applied != *origin)
+    });
+    let missing: Vec<_> = missing.filter(|(entry, _)| !acls.contains(entry)).collect();
+    let entries = missing.iter().map(|(entry, _)| Ok(entry.clone())).collect();
+    let mut records = crate::decide::create_acls(image, entries)?.records;
     // The mirror revokes what it has granted on the topic here too.
-    if let Some(mirror) = image.mirrors().of_topic(topic.id) {
-        let copied = acls.for_resource(ResourceType::Topic, &topic.name).cloned();
-        for entry in copied.filter(|entry| mirror.copied.contains(&CopiedEntry::Acl(entry.clone()))) {
-            let entry =
-                AclBinding { resource_name: name.clone(), pattern_type: PatternType::Literal, ..entry };
-            if !acls.contains(&entry) {
-                records.push(MirrorChange::Copied(CopiedEntry::Acl(entry), true).record(&mirror.name));
-            }
+    for (entry, origin) in missing {
+        if let Some(mirror) = mirror.filter(|it| it.copied.contains(&CopiedEntry::Acl(origin.clone()))) {
+            records.push(MirrorChange::Copied(CopiedEntry::Acl(entry), true).record(&mirror.name));
         }
     }
     records.extend(created);
@@ -145,10 +163,15 @@ pub(super) fn on_saved(
         eligible_leader_replicas: Box::default(),
         ..state.clone()
     };
+    // Tombstones must be copied again from the first removed batch on. A failback has no earlier time than
+    // that of the switch, which its generation is.
+    let switch_ms = truncation.removed_ms.and(Some(mirror.status.generation)).filter(|time_ms| *time_ms > 0);
+    let times = [partition.caught_up_ms.or(switch_ms), truncation.removed_ms];
     let truncating = MirrorPartition {
         state: PartitionState::Truncating(truncation),
         source_epochs: Vec::new(),
-        caught_up_ms: partition.caught_up_ms.filter(|_| !truncation.restarts),
+        caught_up_ms: times.into_iter().flatten().min().filter(|_| !truncation.restarts),
+        replaced_from: partition.replaced_from.into_iter().chain(truncation.replaced_from).min(),
     };
     // The state comes first, so that the leader never leads the new epoch with its old log.
     let mut records = vec![

@@ -26,7 +26,7 @@ Examples:
 
 pub(super) const UPDATE: &str = "\
 Only the settings that you name change. A repeatable option replaces its whole list, and an empty value clears it. A new address must \
-lead to the same cluster.
+lead to the same cluster, or to one that was restored from its backup. Existing copies stay mirrored until they are deleted.
 
 Examples:
   brokerctl mirror update dr --max-rate 50000000
@@ -88,5 +88,5 @@ partitions and offsets in headers, and truncates the log. To continue with this 
 failover'.";
 
 pub(super) const DELETE: &str = "\
-Stop the mirror with promote or failover first. Its topics, records, ACLs and quotas stay. Afterward, this cluster no longer makes a \
+Stop the mirror first: 'brokerctl mirror failover --keep-source' does that without affecting the source. Its topics, records, ACLs and quotas stay. Afterward, this cluster no longer makes a \
 returning source read-only, and that source cannot fail back, so keep the mirror until neither is needed.";

@@ -224,9 +224,8 @@ pub(super) fn advice(mirror: &DescribedMirror<'_>) -> String {
             format!("The topics are writable, and nothing is copied. {delete} removes the mirror.")
         }
         ("stopped", _) if mirror.problems.iter().any(|problem| problem.kind == "both_writable") => format!(
-            "Both clusters accept writes. Move all clients to one of them, and run {failback} against the other, with --from and \
-             the first one's address. That moves the other's own records to TOPIC.diverged, and is not possible on Apache Kafka.\n\
-             To keep the clusters apart, run {delete} here."
+            "The topics are writable, and may be so in the former source too; see the problem above.\n\
+             Only to keep the clusters apart for good, run {delete} here."
         ),
         ("stopped", _) => format!(
             "The topics are writable, and nothing is copied. Clients must use this cluster.\n\
