@@ -206,4 +206,9 @@ fn a_standby_follows_the_restore_points_in_a_bucket() {
     for partition in 0..2 {
         assert_eq!(committed_values(&mut Client::new(&target), partition), ["1", "2"]);
     }
+
+    source.restart();
+    run(&source, "topic create later --config remote.storage.enable=true");
+    brokerctl(&source, "produce later", "unnoticed\n");
+    wait_until(|| await_problem(&target, "both_writable").contains("later"));
 }

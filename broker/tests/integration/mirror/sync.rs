@@ -162,7 +162,7 @@ fn a_fenced_cluster_rejects_schemas() {
 }
 
 #[test]
-fn a_conflicting_registry_is_reported_and_left_unchanged() {
+fn a_conflicting_registry_is_left_unchanged_and_delays_a_promotion() {
     let (source, target) = Site::pair();
     register(&source, "a", "string").expect("registered");
     register(&target, "own", "int").expect("registered");
@@ -170,6 +170,12 @@ fn a_conflicting_registry_is_reported_and_left_unchanged() {
     assert!(await_problem(&target, "sync").contains("id 1 stands for different schemas"));
     assert_eq!(schema_id(&target, "a"), None);
     register(&target, "more", "long").expect("writable");
+
+    run(&target, "mirror promote dr --no-wait");
+    assert!(await_problem(&target, "notice").contains("'brokerctl mirror update dr --no-schemas'"));
+    register(&source, "b", "float").expect("not fenced");
+    run(&target, "mirror update dr --no-schemas");
+    await_state(&target, "stopped");
 }
 
 #[test]

@@ -24,7 +24,7 @@ const CUT_FAILURE_TICKS: u32 = 60;
 /// The passes over the source's metadata.
 #[derive(Default)]
 pub(super) struct Passes {
-    sync: Sync,
+    pub sync: Sync,
     due_ms: MonotonicMs,
     /// The source's topics and partition counts in a cut that was taken before a complete pass.
     surveyed: BTreeSet<(Uuid, usize)>,

@@ -1,12 +1,16 @@
 //! Keeps one of the two clusters writable: fences the source, watches it after a switch, and turns a fenced
 //! cluster into a mirror after a promotion.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use coord::metadata::decide::mirrors::Progress;
 use coord::metadata::mirror::{
     CutEnd, Mirror, Phase, Problem, ProblemKind, SourceLocation, Switch, topics_text,
 };
+use coord::mirror::Selection;
 use protocol::ErrorCode;
 use protocol::messages::alter_mirror::{AlterMirrorRequest, AlteredMirrorTopic, MirrorSetting};
+use storage::Offset;
 
 use super::driver::{Check, Driver};
 use super::{LOGGER, alter};
@@ -85,7 +89,7 @@ impl<H: MirrorHost> Driver<H> {
 
     /// Fences the source of a failover, and then reports whether both clusters accept producers.
     pub(super) async fn watch_source(&self, switch: Switch) {
-        if !matches!(self.status.definition.source, SourceLocation::Cluster(..)) {
+        if self.status.definition.source == SourceLocation::Unknown {
             return self.report(Check::Switch, Vec::new());
         }
         let (name, mut delay) = (&self.name, self.ticks(1) / 4);
@@ -100,17 +104,15 @@ impl<H: MirrorHost> Driver<H> {
                 Err(SourceError::Unsupported(_)) => self.find_later_records(&mirror).await,
                 outcome => outcome,
             };
-            match outcome {
-                Ok(message) => self.report(Check::Switch, message.map(both_writable).into_iter().collect()),
-                Err(error) if needs_fence => {
-                    let problem = self.status.unconfirmed_source(name).map(|problem| problem.message);
-                    let problem =
-                        problem.map(|message| both_writable(format!("{message} The last attempt: {error}")));
-                    self.report(Check::Switch, problem.into_iter().collect());
+            let problems = match (outcome, self.status.unconfirmed_source(name).filter(|_| needs_fence)) {
+                (Ok(message), _) => message.map(both_writable).into_iter().collect(),
+                (Err(error), Some(Problem { message, .. })) => {
+                    vec![both_writable(format!("{message} The last attempt: {error}"))]
                 }
                 // The last result still applies.
-                Err(_) => self.report(Check::Switch, mirror.problems.clone()),
-            }
+                (Err(_), None) => mirror.problems.clone(),
+            };
+            self.report(Check::Switch, problems);
             self.host.sleep(delay).await;
             delay = (delay * 2).min(self.ticks(WATCH_INTERVAL_TICKS_MAX));
         }
@@ -130,7 +132,7 @@ impl<H: MirrorHost> Driver<H> {
     async fn find_writable(&self, mirror: &Mirror) -> Result<Option<String>, SourceError> {
         let peer = self.peer().await?;
         let ids = mirror.topics.values().map(|link| link.source_topic_id);
-        let mut open: std::collections::BTreeSet<_> = ids.collect();
+        let mut open: BTreeSet<_> = ids.collect();
         for topic in peer.iter().flat_map(|peer| &peer.topics).filter(|topic| !topic.is_writable) {
             open.remove(&topic.topic_id);
         }
@@ -163,16 +165,25 @@ impl<H: MirrorHost> Driver<H> {
         }))
     }
 
-    /// Describes the topics that have grown beyond the fork in a source that cannot be fenced.
+    /// Describes the topics of a source that cannot be fenced which have grown beyond the fork, or are selected
+    /// and have records but no copy.
     async fn find_later_records(&self, mirror: &Mirror) -> Result<Option<String>, SourceError> {
-        let (cut, image) = (self.observe(mirror).await?, self.host.image());
-        let grown = mirror.topics.iter().filter(|(_, link)| {
-            let mut ends = cut.ends.get(&link.source_topic_id).into_iter().flatten().zip(&link.partitions);
-            ends.any(|(end, local)| {
-                *end != CutEnd::UNKNOWN && local.fork_offset().is_some_and(|fork| fork < end.offset)
+        let selection = Selection::new(&self.status.definition).map_err(SourceError::Misconfigured)?;
+        let links: BTreeMap<_, _> = mirror.topics.values().map(|link| (link.source_topic_id, link)).collect();
+        let mut topics = self.source.describe(None).await?.topics;
+        topics.retain(|it| links.contains_key(&it.id) || selection.includes_topic(&it.name, it.is_internal));
+        let cut = self.observe_topics(&topics).await?;
+        let grown = topics.iter().filter(|topic| {
+            let fork = |index: usize| match links.get(&topic.id).and_then(|link| link.partitions.get(index)) {
+                Some(partition) => partition.fork_offset(),
+                None => Some(Offset::ZERO),
+            };
+            let mut ends = cut.ends.get(&topic.id).into_iter().flatten().enumerate();
+            ends.any(|(index, end)| {
+                *end != CutEnd::UNKNOWN && fork(index).is_some_and(|fork| fork < end.offset)
             })
         });
-        let names: Vec<_> = grown.filter_map(|(id, _)| Some(&*image.topic_by_id(*id)?.name)).collect();
+        let names: Vec<_> = grown.map(|topic| &*topic.name).collect();
         Ok((!names.is_empty()).then(|| {
             format!(
                 "The former source cannot be fenced, and has records of {} that this cluster lacks. Stop its producers, copy what you need from the fork offsets in 'brokerctl mirror describe {1} --verbose', and run 'brokerctl mirror delete {1}'.",

@@ -3,7 +3,7 @@
 //! This broker is fenced and takes that cut itself. For Kafka, it is the state that has not changed for a while.
 
 use std::cell::Cell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use coord::metadata::decide::mirrors::Progress;
 use coord::metadata::health::ProblemKind as HealthKind;
@@ -14,7 +14,7 @@ use storage::{Offset, PartitionId, TopicIdPartition};
 use super::driver::{Check, Driver, source_problem};
 use super::follow::Passes;
 use crate::controller::health;
-use crate::mirror::source::SourceError;
+use crate::mirror::source::{SourceError, SourceTopic};
 use crate::mirror::{MirrorHost, groups};
 
 /// How long Kafka's logs and group offsets must stay unchanged.
@@ -81,6 +81,7 @@ impl<H: MirrorHost> Driver<H> {
         if let Some(full) = problems.iter().find(|problem| problem.kind == HealthKind::ProduceRejected) {
             return Err(waiting(&full.text));
         }
+        self.check_schemas(passes)?;
         let mut cut = match self.take_cut(passes).await {
             Err(SourceError::Unsupported(_)) => self.observe(&mirror).await?,
             cut => cut?,
@@ -103,6 +104,7 @@ impl<H: MirrorHost> Driver<H> {
         self.check_final(&cut, &before)?;
         // The last records may need the latest schemas and ACLs.
         self.pass(passes).await?;
+        self.check_schemas(passes)?;
         let pending = PendingCut::new(cut, &before, &before);
         let topics = self.await_copied(&pending, passes).await.map_err(waiting)?;
         // A topic that has just been linked is not fenced.
@@ -110,6 +112,17 @@ impl<H: MirrorHost> Driver<H> {
             self.advance(Progress::Promoted(topics, pending.cut)).await;
         }
         Ok(())
+    }
+
+    /// Without the source's schemas, consumers would fail, or decode records with a local schema of the same id.
+    fn check_schemas(&self, passes: &Passes) -> Result<(), Delay> {
+        if !passes.sync.lacks_schemas {
+            return Ok(());
+        }
+        Err(waiting(format!(
+            "schemas do not follow the source. Fix that, or run 'brokerctl mirror update {} --no-schemas'",
+            self.name
+        )))
     }
 
     /// Fails unless the cut has the final end of each topic that the source still has.
@@ -164,12 +177,16 @@ impl<H: MirrorHost> Driver<H> {
     }
 
     /// The source's current log ends. Those without an open transaction count as final.
-    pub(super) async fn observe(&self, mirror: &Mirror) -> Result<Cut, SourceError> {
-        let mut ends: BTreeMap<_, _> =
-            mirror.topics.values().map(|link| (link.source_topic_id, Vec::new())).collect();
-        let cluster = self.source.describe(Some(ends.keys().copied().collect())).await?;
-        let mut partitions = Vec::new();
-        for topic in cluster.topics.iter().filter(|topic| ends.contains_key(&topic.id)) {
+    async fn observe(&self, mirror: &Mirror) -> Result<Cut, SourceError> {
+        let ids: BTreeSet<_> = mirror.topics.values().map(|link| link.source_topic_id).collect();
+        let mut topics = self.source.describe(Some(ids.iter().copied().collect())).await?.topics;
+        topics.retain(|topic| ids.contains(&topic.id));
+        self.observe_topics(&topics).await
+    }
+
+    pub(super) async fn observe_topics(&self, topics: &[SourceTopic]) -> Result<Cut, SourceError> {
+        let (mut ends, mut partitions) = (BTreeMap::<_, Vec<_>>::new(), Vec::new());
+        for topic in topics {
             let id = |index| TopicIdPartition::new(topic.id, PartitionId(index));
             partitions.extend((0..).map(id).zip(topic.leaders.iter().map(|(_, epoch)| *epoch)));
         }
@@ -182,7 +199,6 @@ impl<H: MirrorHost> Driver<H> {
                 log_start: Offset::ZERO,
             }));
         }
-        ends.retain(|_, ends| !ends.is_empty());
         Ok(Cut { time_ms: self.host.wall_clock_ms().0, ends, ..Cut::default() })
     }
 }

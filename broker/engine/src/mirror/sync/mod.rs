@@ -51,6 +51,8 @@ pub struct SyncChange {
 #[derive(Default)]
 pub(super) struct Sync {
     schemas: schemas::Follower,
+    /// Whether the latest complete pass could not import all schemas.
+    pub lacks_schemas: bool,
 }
 
 /// One pass over a mirror, or over a definition that is being checked.
@@ -140,7 +142,9 @@ impl Sync {
                 .topics
                 .iter()
                 .find(|topic| topic.name == coord::names::FOREIGN_SCHEMAS_TOPIC && live.contains(&topic.id));
+            let problem_count = pass.problems.len();
             self.schemas.follow(&mut pass, foreign).await?;
+            self.lacks_schemas = pass.problems.len() > problem_count;
         }
         Ok(pass.problems)
     }
@@ -161,5 +165,8 @@ pub(super) async fn plan<H: MirrorHost>(
     }
     let names = survey.new.iter().map(|topic| topic.source.name.clone()).collect();
     pass.compare_users().await?;
+    if definition.copies_schemas {
+        schemas::check_access(&mut pass).await?;
+    }
     Ok((names, pass.problems))
 }

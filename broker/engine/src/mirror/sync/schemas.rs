@@ -5,6 +5,7 @@
 
 use std::rc::Rc;
 
+use broker_runtime::budget::{Budget, Charge};
 use bytes::Bytes;
 use coord::metadata::decide::mirrors::{claim_schema_contexts, release_schema_contexts};
 use coord::metadata::mirror::{CopiedEntry, ProblemKind};
@@ -18,11 +19,12 @@ use crate::controller::commands::submit;
 use crate::mirror::MirrorHost;
 use crate::mirror::source::{FetchPosition, Source, SourceError, SourceFetch, SourceTopic};
 
-/// Bounds the memory of each of the source's logs.
-const LOG_BYTES_MAX: usize = 128 << 20;
+/// The source's logs together may take this fraction (1/n) of the budget.
+const BUDGET_DIVISOR: u64 = 2;
 const FETCH_BYTES: usize = 1 << 20;
 /// The logs are also read after this many passes without a change, in case one was replaced.
 const PASSES_PER_REFRESH: u32 = 60;
+const NOT_FOLLOWING: &str = "Schemas do not follow the source (--no-schemas turns that off)";
 
 /// Work for this node's schema registry.
 #[derive(Debug, Clone)]
@@ -74,15 +76,21 @@ pub(in crate::mirror) async fn on_stopping<H: MirrorHost>(host: &Rc<H>, mirror: 
     submit(host, decide).await.is_ok()
 }
 
+/// Reports a registry that the mirror may not read.
+pub(super) async fn check_access<H: MirrorHost>(pass: &mut Pass<'_, H>) -> Result<(), SourceError> {
+    let read = pass.source.schema_log(Offset::ZERO).await;
+    pass.tolerate(read, ProblemKind::Sync, NOT_FOLLOWING).map(drop)
+}
+
 impl Follower {
     pub(super) async fn follow<H: MirrorHost>(
         &mut self,
         pass: &mut Pass<'_, H>,
         foreign: Option<&SourceTopic>,
     ) -> Result<(), SourceError> {
-        let consequence = "Schemas do not follow the source (--no-schemas turns that off)";
-        let read = self.read(pass.source, foreign).await;
-        let Some(Some((ends, log, foreign_log))) = pass.tolerate(read, ProblemKind::Sync, consequence)?
+        let mut memory = LogMemory::new(pass.host.fetch_budget());
+        let read = self.read(pass.source, foreign, &mut memory).await;
+        let Some(Some((ends, log, foreign_log))) = pass.tolerate(read, ProblemKind::Sync, NOT_FOLLOWING)?
         else {
             return Ok(());
         };
@@ -108,9 +116,9 @@ impl Follower {
             let claim: BoxedDecision<_> =
                 Box::new(move |image, _| claim_schema_contexts(image, &name, other_contexts));
             if is_complete || pass.commit("schemas (--no-schemas turns that off)", claim).await.is_none() {
-                conflicts
-                    .iter()
-                    .for_each(|cause| pass.report(ProblemKind::Sync, "", format!("{consequence}: {cause}")));
+                conflicts.iter().for_each(|cause| {
+                    pass.report(ProblemKind::Sync, "", format!("{NOT_FOLLOWING}: {cause}"))
+                });
                 self.imported = (pass.problems.len() == problem_count).then_some(ends);
                 break;
             }
@@ -123,6 +131,7 @@ impl Follower {
         &mut self,
         source: &dyn Source,
         foreign: Option<&SourceTopic>,
+        memory: &mut LogMemory,
     ) -> Result<Option<Logs>, SourceError> {
         let known_end = self.imported.and_then(|ends| ends[0]).unwrap_or(Offset::ZERO);
         let end = source.schema_log(known_end).await?.map(|(_, end)| end);
@@ -148,13 +157,13 @@ impl Follower {
                     "its log was replaced".to_owned(),
                 ));
             }
-            if !log.push(bytes)? || log.next >= end {
+            if !log.push(bytes, memory)? || log.next >= end {
                 break;
             }
         }
         let foreign_log = match range {
             Some((topic, range)) => {
-                Some(read_topic(source, topic, range.log_start_offset, range.high_watermark).await?)
+                Some(read_topic(source, topic, range.log_start_offset, range.high_watermark, memory).await?)
             }
             None => None,
         };
@@ -174,6 +183,7 @@ async fn read_topic(
     topic: &SourceTopic,
     start: Offset,
     end: Offset,
+    memory: &mut LogMemory,
 ) -> Result<Vec<Bytes>, SourceError> {
     let Some((Some(leader), current_leader_epoch)) = topic.leaders.first().copied() else {
         return Err(unreadable(ErrorCode::LEADER_NOT_AVAILABLE));
@@ -191,41 +201,79 @@ async fn read_topic(
         if error != ErrorCode::NONE {
             return Err(unreadable(error));
         }
-        if !log.push(records)? {
+        if !log.push(records, memory)? {
             return Err(unreadable(ErrorCode::OFFSET_NOT_AVAILABLE));
         }
     }
     Ok(log.chunks)
 }
 
+/// Charges the source's logs to the budget, and limits them.
+struct LogMemory {
+    charge: Charge,
+    bytes: usize,
+    bytes_max: usize,
+}
+
+impl LogMemory {
+    fn new(budget: &Budget) -> Self {
+        let bytes_max = (budget.total_bytes() / BUDGET_DIVISOR) as usize;
+        LogMemory { charge: budget.charge(), bytes: 0, bytes_max }
+    }
+
+    fn add(&mut self, bytes: usize) -> Result<(), SourceError> {
+        self.bytes += bytes;
+        if self.bytes > self.bytes_max {
+            let text = format!(
+                "the log of its schemas exceeds {} MiB. Raise the setting memory in this cluster",
+                self.bytes_max >> 20
+            );
+            return Err(SourceError::Rejected(ErrorCode::RECORD_LIST_TOO_LARGE, text));
+        }
+        self.charge.set(self.bytes);
+        Ok(())
+    }
+}
+
 /// The whole batches of a log.
 struct Batches {
     chunks: Vec<Bytes>,
-    bytes: usize,
     next: Offset,
 }
 
 impl Default for Batches {
     fn default() -> Self {
-        Batches { chunks: Vec::new(), bytes: 0, next: Offset::ZERO }
+        Batches { chunks: Vec::new(), next: Offset::ZERO }
     }
 }
 
 impl Batches {
     /// Returns whether the log has advanced.
-    fn push(&mut self, bytes: Bytes) -> Result<bool, SourceError> {
+    fn push(&mut self, bytes: Bytes, memory: &mut LogMemory) -> Result<bool, SourceError> {
         let (before, mut length) = (self.next, 0);
         for batch in iter_batches(&bytes).allow_truncated_tail() {
             let batch = batch
                 .map_err(|error| SourceError::Rejected(ErrorCode::CORRUPT_MESSAGE, error.to_string()))?;
             (self.next, length) = (self.next.max(Offset(batch.next_offset())), length + batch.size());
         }
-        self.bytes += bytes.len();
-        if self.bytes > LOG_BYTES_MAX {
-            let text = format!("the log of its schemas exceeds {} MiB", LOG_BYTES_MAX >> 20);
-            return Err(SourceError::Rejected(ErrorCode::RECORD_LIST_TOO_LARGE, text));
-        }
+        memory.add(bytes.len())?;
         self.chunks.push(bytes.slice(..length));
         Ok(self.next > before)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_logs_are_charged_and_leave_half_of_the_budget() {
+        let budget = Budget::new(100);
+        let mut memory = LogMemory::new(&budget);
+        assert_eq!((memory.add(20), memory.add(30)), (Ok(()), Ok(())));
+        assert!(memory.add(1).is_err());
+        assert_eq!(budget.used_bytes(), 50);
+        drop(memory);
+        assert_eq!(budget.used_bytes(), 0);
     }
 }

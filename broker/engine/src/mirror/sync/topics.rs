@@ -121,9 +121,9 @@ impl<H: MirrorHost> Pass<'_, H> {
         let name = self.name;
         if self.host.image().mirrors().get(name).is_some_and(|it| it.status.phase == Phase::Mirroring) {
             let text = format!(
-                "Topic {topic} is read-only in the source too. If no other cluster accepts its producers, as after a \
-                 restored disk has undone a switch, run 'brokerctl mirror failover {name}' against the cluster with the \
-                 newest records."
+                "Topic {topic} is read-only in the source too. If a third cluster has taken over, mirror that one \
+                 instead. If none accepts its producers, as after a restored disk has undone a switch, run \
+                 'brokerctl mirror failover {name}' against the cluster with the newest records."
             );
             self.report(ProblemKind::NotWritable, topic, text);
         }
