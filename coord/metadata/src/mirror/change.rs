@@ -160,15 +160,16 @@ impl Mirrors {
 }
 
 impl Mirror {
-    /// The records that rebuild this mirror.
+    /// The records that rebuild this mirror. Defaults are omitted, because a snapshot must not have more records
+    /// than the log that it replaces.
     pub(crate) fn snapshot(&self) -> impl Iterator<Item = MetadataRecord> {
         let topics = self.topics.iter().map(|(id, topic)| MirrorChange::Topic(*id, Some(Arc::clone(topic))));
         let copied = self.copied.iter().map(|entry| MirrorChange::Copied(entry.clone(), true));
         let whole = [
-            MirrorChange::Status(Arc::new(self.status.clone())),
-            MirrorChange::Cut(self.cut.clone()),
-            MirrorChange::Problems(self.problems.clone()),
+            Some(MirrorChange::Status(Arc::new(self.status.clone()))),
+            self.cut.is_some().then(|| MirrorChange::Cut(self.cut.clone())),
+            (!self.problems.is_empty()).then(|| MirrorChange::Problems(self.problems.clone())),
         ];
-        whole.into_iter().chain(topics).chain(copied).map(|change| change.record(&self.name))
+        whole.into_iter().flatten().chain(topics).chain(copied).map(|change| change.record(&self.name))
     }
 }
