@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use protocol::messages::describe_configs::{DescribeConfigsResourceResult, DescribeConfigsResult};
 use protocol::messages::describe_producers::{PartitionResponse, ProducerState, TopicResponse};
 use protocol::messages::*;
 use protocol::{ApiKey, ErrorCode};
@@ -89,12 +90,21 @@ fn a_transaction_hangs_if_it_is_open_idle_and_unknown_to_the_coordinators() {
     });
     let mut leaders = PartitionsByBroker::default();
     leaders.add(2, "t", 0);
-    let hanging = run(cluster.client().hanging_transactions(&leaders, 200)).expect("coordinators are up");
-    let hanging = hanging.complete().expect("the leader is up");
-    assert_eq!(
-        hanging.iter().map(|open| (open.producer_id, open.start_offset)).collect::<Vec<_>>(),
-        [(2, 6)]
-    );
+    // The coordinators of a mirror's copy are in the source.
+    for (role, expected) in [(None, &[(2, 6)][..]), (Some("copy"), &[])] {
+        cluster.on(ApiKey::DescribeConfigs, move |_, call| {
+            let (name, value) = ("mirror.role".into(), role.map(Into::into));
+            let configs = vec![DescribeConfigsResourceResult { name, value, ..Default::default() }];
+            let result = DescribeConfigsResult { resource_name: "t".into(), configs, ..Default::default() };
+            call.reply(&DescribeConfigsResponse { results: vec![result], ..Default::default() })
+        });
+        let hanging = run(cluster.client().hanging_transactions(&leaders, 200)).expect("coordinators are up");
+        let hanging = hanging.complete().expect("the leader is up");
+        assert_eq!(
+            Vec::from_iter(hanging.iter().map(|open| (open.producer_id, open.start_offset))),
+            expected
+        );
+    }
 }
 
 #[test]

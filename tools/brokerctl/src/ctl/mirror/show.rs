@@ -195,6 +195,7 @@ pub(super) fn advice(mirror: &DescribedMirror<'_>) -> String {
     let (failback, delete) = (command("failback"), command("delete"));
     let is_bucket =
         mirror.settings.iter().any(|setting| setting.name == "bucket.config" && !setting.value.is_empty());
+    let is_unfenced = mirror.problems.iter().any(|problem| problem.kind == "both_writable");
     match (&*mirror.state, &*mirror.switch) {
         ("mirroring", _) if is_bucket => {
             format!("The topics are read-only copies. {failover} makes them writable.")
@@ -223,7 +224,12 @@ pub(super) fn advice(mirror: &DescribedMirror<'_>) -> String {
         ("stopped", _) if is_bucket => {
             format!("The topics are writable, and nothing is copied. {delete} removes the mirror.")
         }
-        ("stopped", _) if mirror.problems.iter().any(|problem| problem.kind == "both_writable") => format!(
+        ("stopped", _) if is_unfenced && mirror.switch != "promote" && !mirror.keeps_source => format!(
+            "The topics are writable, and may be so in the former source too; see the problem above.\n\
+             Once that cluster is back and fenced, run {failback} there, with --from and this cluster's address. \
+             Apache Kafka cannot fail back."
+        ),
+        ("stopped", _) if is_unfenced => format!(
             "The topics are writable, and may be so in the former source too; see the problem above.\n\
              Only to keep the clusters apart for good, run {delete} here."
         ),
