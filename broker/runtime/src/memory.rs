@@ -5,10 +5,10 @@ use std::time::Duration;
 use crate::cgroup::CgroupLimits;
 
 /// Intervals between checks of the resident set size: far below the limit, near it, and the maximum backoff
-/// while trimming frees nothing. Under load, the resident set grows by tens of megabytes within
-/// `WATCH_INTERVAL`.
+/// while trimming frees nothing. When load shifts from produce to fetch, the resident set grows as fast as
+/// the disk reads: by over a megabyte per millisecond.
 const WATCH_INTERVAL: Duration = Duration::from_millis(200);
-const WATCH_INTERVAL_MIN: Duration = Duration::from_millis(25);
+const WATCH_INTERVAL_MIN: Duration = Duration::from_millis(8);
 const WATCH_INTERVAL_MAX: Duration = Duration::from_secs(5);
 /// A trim counts as effective if it frees at least this fraction (1/n) of the limit.
 const EFFECTIVE_TRIM_DIVISOR: u64 = 32;

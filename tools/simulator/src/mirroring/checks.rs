@@ -69,7 +69,7 @@ impl<'a> Clusters<'a> {
             let is_deleted = span.end_offset <= source_start;
             // A new leader seals its log with a placeholder in a failover, and a failback copies that.
             let is_sealed = |log| {
-                let offsets = span.base_offset.0..span.end_offset.0;
+                let offsets = span.base_offset.max(source_start).0..span.end_offset.0;
                 offsets
                     .map(|offset| batch_at(log, Offset(offset)))
                     .all(|it| it.is_some_and(|it| it.view().is_placeholder()))
