@@ -304,12 +304,11 @@ impl<D: Disk, H: CleanerHost> Pass<'_, D, H> {
             let state = self.log.state.borrow();
             let input = state.compaction_input(self.now_ms);
             let range = cleanable_range(&input, &state.config);
-            let closed = state.segments.partition_point(|s| s.base_offset < range.first_uncleanable);
             let ends: Vec<Offset> = state.segments.iter().skip(1).map(|s| s.base_offset).collect();
-            (range, state.segments[..closed].to_vec(), ends, dirty_segments(&input).start)
+            (range, range.segments(&state.segments).to_vec(), ends, dirty_segments(&input).start)
         };
-        // Since the log was chosen, a deletion or truncation may have moved the range into the active segment.
-        if segments.len() > ends.len() || !self.log.state.borrow().may_begin_pass() {
+        // The range may have become empty since the log was chosen.
+        if range.dirty_bytes == 0 || !self.log.state.borrow().may_begin_pass() {
             return Err(PassError::Abandoned);
         }
         self.log.state.borrow_mut().mark_rewritten(range.first_uncleanable);

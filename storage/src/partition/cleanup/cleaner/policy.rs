@@ -47,6 +47,13 @@ impl CleanableRange {
         }
     }
 
+    /// The segments that a pass reads. An empty range may end inside a segment, whose later records may be
+    /// unstable, and must not supersede any.
+    pub fn segments<'a>(&self, all: &'a [SegmentMeta]) -> &'a [SegmentMeta] {
+        let started = all.partition_point(|s| s.base_offset <= self.first_uncleanable);
+        &all[..started.saturating_sub(1)]
+    }
+
     /// Whether the log should be cleaned.
     pub fn is_due(&self, config: &LogConfig) -> bool {
         self.dirty_bytes > 0 && (self.is_overdue || self.dirty_ratio() > config.min_cleanable_dirty_ratio)
@@ -146,6 +153,24 @@ mod tests {
             log_start: Offset(0),
             last_stable_offset: Offset(1000),
             now_ms: NOW,
+        }
+    }
+
+    #[test]
+    fn a_pass_never_reads_a_segment_with_unstable_records() {
+        let all = segments(&[100; 4]);
+        for (clean_end, stable_end, count) in
+            [(0, 14, 1), (13, 14, 1), (13, 20, 2), (10, 14, 1), (3, 5, 0), (33, 40, 3)]
+        {
+            let input = CompactionInput {
+                segments: &all,
+                clean_end: Offset(clean_end),
+                log_start: Offset::ZERO,
+                last_stable_offset: Offset(stable_end),
+                now_ms: NOW,
+            };
+            let range = cleanable_range(&input, &LogConfig::default());
+            assert_eq!(range.segments(&all).len(), count, "clean to {clean_end}, stable to {stable_end}");
         }
     }
 
