@@ -126,7 +126,8 @@ impl Replica {
         let start = append.log_start_offset.min(self.log.end());
         let log_start_offset = (start > self.log.start()).then_some(start);
         self.log.advance_start(start);
-        let high_watermark = append.high_watermark.min(match_end);
+        // A tiered leader knows that uploaded records are committed before it has a high watermark.
+        let high_watermark = append.high_watermark.min(match_end).max(start);
         if high_watermark > self.high_watermark {
             self.high_watermark = high_watermark;
             effects.push(Effect::HighWatermark(high_watermark));

@@ -126,6 +126,25 @@ mod tests {
     }
 
     #[test]
+    fn a_log_start_beyond_the_leaders_high_watermark_raises_that_of_the_follower() {
+        let entry = EpochEntry { epoch: LeaderEpoch(0), start_offset: Offset(START) };
+        let mut replica =
+            Replica::new(config(FOLLOWER), LogPositions::recovered(Offset(START), Offset(39), [entry]));
+        replica.on_state_changed(&after_unclean_election(), MonotonicMs::default(), &mut Vec::new());
+        let append = Append {
+            leader_epoch: ELECTION,
+            round: 0,
+            previous_end: Offset(39),
+            previous_epoch: LeaderEpoch(0),
+            high_watermark: Offset::ZERO,
+            log_start_offset: Offset(37),
+            log_end_offset: Offset(39),
+        };
+        replica.on_append(LEADER, &append, &[], &mut Vec::new());
+        assert_eq!((replica.log().start(), replica.high_watermark()), (Offset(37), Offset(37)));
+    }
+
+    #[test]
     fn a_log_without_a_common_record_restarts_at_the_leaders_log_start() {
         for (epoch, end) in [(None, START), (Some(0), START), (Some(2), START), (Some(2), 35)] {
             for leader_start in [0, 5, START] {
