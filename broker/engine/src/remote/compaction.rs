@@ -105,7 +105,7 @@ async fn compact<H: RemoteHost>(
         }
         // Delete the local records first, or a consumer could read a value from disk and miss its tombstone
         // in the bucket.
-        writer.log.delete_records(run[run.len() - 1].end.min(end)).await?;
+        writer.delete_local(run[run.len() - 1].end.min(end)).await?;
         pages::replace(host, writer, run, new_chunk, if remaining.is_empty() { end } else { Offset::ZERO })
             .await?;
     }

@@ -64,7 +64,7 @@ pub(super) async fn evict_damaged<H: RemoteHost>(
 ) -> Result<(), TieringError> {
     let (log, Some(end)) = (&writer.log, end_of_tiered_damage(&**host, writer)) else { return Ok(()) };
     match verify_local(host, log, log.local_start_offset()..end).await {
-        Ok(_) => drop(log.delete_records(end).await?),
+        Ok(_) => writer.delete_local(end).await?,
         Err(error) => retry_later(&**host, writer, &error),
     }
     Ok(())

@@ -35,7 +35,7 @@ pub(super) async fn expire<H: RemoteHost>(
     let manifest = writer.commit(host, raise).await?;
     let local_start = manifest.log_start.max(manifest.clean_end);
     if local_start <= log.offsets().high_watermark {
-        log.delete_records(local_start).await?;
+        writer.delete_local(local_start).await?;
     }
     dropped
 }

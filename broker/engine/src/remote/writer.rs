@@ -81,6 +81,14 @@ impl<D: Disk> ManifestWriter<D> {
         (self.log.leadership_epoch() == Some(self.epoch)).then_some(()).ok_or(TieringError::Outdated)
     }
 
+    /// Deletes local records that this writer's manifest accounts for. In a later leader epoch, a truncation may
+    /// have put other records at those offsets.
+    pub(crate) async fn delete_local(&self, before: Offset) -> Result<(), TieringError> {
+        self.check_leadership()?;
+        self.log.delete_records(before).await?;
+        Ok(())
+    }
+
     /// Returns whether the log may have lost its newest records and has no other replica.
     pub(crate) fn is_incomplete_sole_replica(&self) -> bool {
         self.log.damage().is_incomplete && !self.log.is_replicated()
