@@ -37,8 +37,8 @@ enum Pause {
     Done,
     /// Other tasks have their turn, or the store needs capacity.
     Yield,
-    /// The metadata lacks this entry.
-    Epoch(SourceEpoch),
+    /// The metadata must show this event first.
+    Report(LeaderEvent),
     /// The store is making room for the batch.
     Premature(LeaderAppendError),
 }
@@ -48,7 +48,7 @@ struct Pending {
     data: FetchedPartition,
     /// Whether the response continues a log that had no records, so that it cannot have missed a tombstone.
     is_first: bool,
-    reported: Option<SourceEpoch>,
+    reported: Option<LeaderEvent>,
 }
 
 impl<H: MirrorHost> Fetcher<H> {
@@ -81,13 +81,13 @@ impl<H: MirrorHost> Fetcher<H> {
                 let Some(partition) = self.entries.get(&id).map(|entry| &entry.partition) else { continue };
                 match pause {
                     Ok(Pause::Done | Pause::Yield) => self.succeed(id),
-                    Ok(Pause::Epoch(epoch)) if response.reported != Some(epoch) => {
-                        reports::send(&*host, partition, LeaderEvent::SourceEpoch(epoch));
-                        pending.push(Pending { reported: Some(epoch), ..response });
+                    Ok(Pause::Report(event)) if response.reported.as_ref() != Some(&event) => {
+                        reports::send(&*host, partition, event.clone());
+                        pending.push(Pending { reported: Some(event), ..response });
                     }
                     Ok(_) if !is_overdue => pending.push(response),
-                    Ok(Pause::Epoch(_)) => {
-                        let cause = "the controller has not recorded the source's leader epoch";
+                    Ok(Pause::Report(_)) => {
+                        let cause = "the controller has not recorded the copy's progress";
                         self.fail(id, partition.append_problem(cause).into());
                     }
                     Ok(Pause::Premature(error)) => self.fail(id, partition.append_problem(error).into()),
@@ -183,7 +183,14 @@ impl<H: MirrorHost> Fetcher<H> {
                 check_compaction_lag(&**host, &partition, &log)?;
             }
             if let Some(missing) = missing_epoch(state, LeaderEpoch(epoch), end, next) {
-                return Ok(Pause::Epoch(missing));
+                return Ok(Pause::Report(LeaderEvent::SourceEpoch(missing)));
+            }
+            // A later leader cannot tell the copy's age from its files, which a repair or a move renews.
+            if state.caught_up_ms.is_none()
+                && log.log().config().cleanup_compact
+                && let Some(time_ms) = partition.caught_up_ms.get()
+            {
+                return Ok(Pause::Report(LeaderEvent::CaughtUp(time_ms)));
             }
             if is_thinned || gap_end > end {
                 partition.gap_end.set(Some(if is_thinned { next } else { gap_end }));
