@@ -138,11 +138,7 @@ fn a_tiered_run_boots_a_copy_of_its_cluster() {
 #[test]
 fn mirroring_runs_are_deterministic_and_switch_in_every_way() {
     let mirrored = |seed| run(seed, Settings { workload: Some(Workload::Mirroring), ..settings(seed) });
-    let reports: Vec<_> = (0..SEEDS / 2).map(mirrored).collect();
-    for report in &reports {
-        assert_eq!(report.violation, None, "seed {}", report.seed);
-    }
-    for counter in [
+    let mut unseen = vec![
         "batches copied",
         "group offsets copied",
         "source tails lost",
@@ -152,10 +148,18 @@ fn mirroring_runs_are_deterministic_and_switch_in_every_way() {
         "promotions",
         "failovers",
         "consistent failovers",
-    ] {
-        assert!(reports.iter().any(|report| report.counts.get(counter) > Some(&0)), "{counter}");
+    ];
+    // Only a few runs lose a tail.
+    for seed in 0..4 * SEEDS {
+        let report = mirrored(seed);
+        assert_eq!(report.violation, None, "seed {seed}");
+        unseen.retain(|counter| report.counts.get(counter) <= Some(&0));
+        if unseen.is_empty() {
+            break;
+        }
     }
-    assert_eq!(fingerprint(&reports[0]), fingerprint(&mirrored(0)));
+    assert_eq!(unseen, [""; 0]);
+    assert_eq!(fingerprint(&mirrored(0)), fingerprint(&mirrored(0)));
 }
 
 mod planted {

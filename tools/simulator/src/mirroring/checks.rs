@@ -58,7 +58,8 @@ impl<'a> Clusters<'a> {
         // In place of deleted records, a mirror aborts the transactions whose markers it may have missed.
         let is_gap_marker =
             |batch: &StoredBatch| batch.view().is_control() && batch.span.end_offset <= source_start;
-        let previous = previous.as_ref().filter(|previous| !is_gap_marker(previous));
+        // Once the source has deleted an offset, nothing shows whether it had replaced its record.
+        let previous = previous.as_ref().filter(|previous| previous.span.end_offset > source_start);
         if is_compacted
             && *state == Some(PartitionState::Copying)
             && self.own.phase().is_some_and(Phase::is_copying)

@@ -140,7 +140,10 @@ impl Pair {
                 [usize::from(self.profile.has_transactions || self.profile.delete_retention_ms.is_some())..];
             let history = world.oracle.history(id).filter(|_| topics.contains(&world.oracle.topic_name(id)));
             for replica in state.replicas.iter().filter(|replica| world.is_unfenced(replica.0 as usize)) {
-                let log = world.nodes[replica.0 as usize].machine.durable(id);
+                let machine = &world.nodes[replica.0 as usize].machine;
+                // A replica that has missed an election may still store an earlier leader's batches.
+                let epoch = machine.shard().replicas().get(&id).map(|replica| replica.leader_epoch());
+                let log = machine.durable(id).filter(|_| epoch == Some(state.leader_epoch));
                 let is_prefix = history.zip(log).is_some_and(|(history, log)| {
                     (history.requested_log_start..history.end()).contains(&log.end())
                         && log.batches_from(log.start()).last().is_some_and(|last| history.contains(last))

@@ -168,6 +168,14 @@ impl Incarnation {
 /// Opens the logs that the image assigns to the shard, and starts its coordinators and replicas.
 pub(super) async fn open(shard: &Rc<Shard>, config: StoreConfig) -> Result<(), StorageError> {
     let (disk, specs) = (shard.disks.logs.clone(), assignment::assigned_logs(shard, &shard.image()));
+    // The store removes the logs that have been reassigned, and may crash before it is open.
+    for topic in shard.image().topics() {
+        let is_assigned =
+            |index| specs.iter().any(|spec| (spec.topic_id, spec.partition) == (topic.id, index));
+        for (index, _) in topic.indexed_partitions().filter(|(index, _)| !is_assigned(*index)) {
+            shard.before_log_deleted(&storage::TopicIdPartition::new(topic.id, index));
+        }
+    }
     let timers = Rc::clone(&shard.timers);
     let config = StoreConfig {
         sleep: Some(Rc::new(move |pause| timers.sleep(pause.as_micros() as u64))),
