@@ -136,8 +136,10 @@ impl<H: MirrorHost> Attempt<H> {
 
     async fn resync(&self, resync: Resync, source: &dyn Source) -> Result<(), ResyncError> {
         self.wait_until_readable().await?;
-        let version =
-            || (self.log.offsets().log_end_offset, self.log.truncations_and_repairs(), self.log.clean_end());
+        let version = || {
+            let (log, tiered_end) = (&self.log, self.log.manifest().map(|manifest| manifest.end));
+            (log.offsets().log_end_offset, log.truncations_and_repairs(), log.clean_end(), tiered_end)
+        };
         let planned = version();
         self.host.store().all_durable().await.map_err(ReadError::from)?;
         let event = match self.find_end(resync, source).await? {

@@ -145,6 +145,9 @@ impl<H: MirrorHost> Attempt<H> {
             // A chunk stores the outcomes of its transactions, so open ones must continue in the local log.
             let is_evicted =
                 stable_end < end && stable_end < log.local_start_offset() && log.is_remote(stable_end);
+            // Uploaded records may be evicted before the truncation. A cut prevents that.
+            let is_uploaded = log.manifest().is_some_and(|manifest| stable_end < end.min(manifest.end));
+            let is_evicted = is_evicted || has_source && is_uploaded;
             if (is_evicted || log.clean_end() > stable_end) && !has_source {
                 return Err(ResyncError::Blocked(format!(
                     "records after the cut have already affected compaction or tiering, so the log cannot return to offset {end}. To fail over with all copied records, run 'brokerctl mirror failover {}' without --consistent.",
