@@ -176,6 +176,12 @@ impl<H: MirrorHost> Attempt<H> {
         if (self.log.local_start_offset()..self.log.offsets().log_end_offset).contains(&truncation.end) {
             self.host.store().check_truncation(&self.log.id(), truncation.end).await?;
         }
+        // The followers of a compacted log may discard all of theirs, and copy this one again.
+        let has_followers = self.log.config().cleanup_compact && self.log.is_replicated();
+        let mut next = has_followers.then_some(storage::Offset::ZERO);
+        while let Some(from) = next.filter(|from| *from < truncation.end) {
+            next = self.log.verify_segment(from, async |_| storage::wake::yield_now().await).await?;
+        }
         match self.log.is_damaged() {
             true => Err(ResyncError::Blocked("its log is damaged, and must be repaired first".to_owned())),
             false => Ok(()),
