@@ -15,7 +15,7 @@ use super::{Host, HostedReplica};
 pub(crate) const OUTCOME_TIMEOUT_MS: i64 = 500;
 const CHECK_INTERVAL: Duration = Duration::from_millis(5);
 
-/// Waits until the record before `end`, which has the leader epoch `epoch`, is committed or truncated. Returns
+/// Waits until the record before `end`, which has the leader epoch `epoch`, is committed or lost. Returns
 /// false unless it is known to be committed by `deadline_ms`.
 pub(crate) async fn is_committed<H: Host>(
     host: &H,
@@ -32,6 +32,10 @@ pub(crate) async fn is_committed<H: Host>(
             }
             if offsets.high_watermark >= end {
                 return true;
+            }
+            // Records that the new leader lacks are truncated only when it appends.
+            if hosted.replica.borrow().start_of_stale_tail().is_some_and(|start| start < end) {
+                return false;
             }
         }
         if host.now_ms() >= deadline_ms {

@@ -516,7 +516,12 @@ impl Cluster {
                 self.start(index);
             }
         }
-        for _ in 0..60 {
+        self.exchange_frames(60);
+    }
+
+    /// Each round takes 20 ms of simulated time.
+    fn exchange_frames(&mut self, rounds: usize) {
+        for _ in 0..rounds {
             for leader in 0..self.nodes.len() {
                 for follower in 0..self.nodes.len() {
                     self.transfer_frame(leader, follower, false);

@@ -7,6 +7,9 @@
 //! confirmation. A marker written during the wait revokes the admission. The append job itself checks both
 //! conditions, because it may have waited for journal capacity.
 //!
+//! While the coordinator moves or loads, the leader retries instead of the client. librdkafka does not discard
+//! a batch that gets a retriable error during an abort, so the abort would block until its timeout.
+//!
 //! A confirmation is valid only for the transactional id, epoch and protocol version in the request. A queued
 //! batch that differs in any of these gets its own request.
 //!
@@ -16,6 +19,7 @@
 use std::cell::RefCell;
 use std::collections::{BTreeMap, HashMap};
 use std::rc::Rc;
+use std::time::Duration;
 
 use coord::planted::{Planted, PlantedBug};
 use coord::transaction::Producer;
@@ -42,6 +46,9 @@ const VERSION: i16 = 5;
 /// The first transaction protocol version in which the leader adds partitions. In earlier ones, it only
 /// verifies that the producer has added them.
 const IMPLICIT_ADD_VERSION: i16 = 2;
+/// For how long a batch waits for an unavailable coordinator.
+const COORDINATOR_TIMEOUT_MS: i64 = 2_000;
+const RETRY_BACKOFF: Duration = Duration::from_millis(10);
 
 /// The reason why a batch was not admitted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -183,7 +190,17 @@ async fn admit<H: TransactionHost>(
     transaction: TransactionKey,
     partitions: Vec<TopicIdPartition>,
 ) {
-    let verdict = verify_with_coordinator(host, &transaction, &partitions).await;
+    let deadline_ms = host.now_ms() + COORDINATOR_TIMEOUT_MS;
+    let verdict = loop {
+        let code = verify_with_coordinator(host, &transaction, &partitions).await;
+        let should_retry = is_coordinator_unavailable(code)
+            && host.now_ms() < deadline_ms
+            && partitions.iter().any(|partition| is_leader(&**host, *partition));
+        if !should_retry {
+            break verdict(code);
+        }
+        host.sleep(RETRY_BACKOFF).await;
+    };
     let producer = transaction.1;
     AppendQueue::run(host, move |host| {
         for partition in partitions {
@@ -200,16 +217,22 @@ async fn admit<H: TransactionHost>(
     });
 }
 
+pub(super) fn is_leader(host: &impl TransactionHost, partition: TopicIdPartition) -> bool {
+    host.image().partition(partition).is_some_and(|partition| partition.leader == host.broker_id())
+}
+
 async fn verify_with_coordinator<H: TransactionHost>(
     host: &Rc<H>,
     (transactional_id, producer, version): &TransactionKey,
     partitions: &[TopicIdPartition],
-) -> Result<(), AdmissionError> {
-    let coordinator = coordinator_of(&**host, transactional_id).ok_or(AdmissionError::Retriable)?;
+) -> ErrorCode {
+    let Some(coordinator) = coordinator_of(&**host, transactional_id) else {
+        return ErrorCode::COORDINATOR_NOT_AVAILABLE;
+    };
     let image = host.image();
     let mut topics: BTreeMap<String, Vec<i32>> = BTreeMap::new();
     for partition in partitions {
-        let topic = image.topic_by_id(partition.topic_id).ok_or(AdmissionError::Retriable)?;
+        let Some(topic) = image.topic_by_id(partition.topic_id) else { return ErrorCode::UNKNOWN_TOPIC_ID };
         topics.entry(topic.name.to_string()).or_default().push(partition.partition.0);
     }
     drop(image);
@@ -227,7 +250,7 @@ async fn verify_with_coordinator<H: TransactionHost>(
         ..Default::default()
     };
     let request = AddPartitionsToTxnRequest { transactions: vec![transaction], ..Default::default() };
-    let code = match coordinator == host.broker_id() {
+    match coordinator == host.broker_id() {
         true => response_code(add::add_partitions(host, &request).await),
         false => peers::send_request(host, coordinator, &request, VERSION, response_code)
             .await
@@ -235,8 +258,16 @@ async fn verify_with_coordinator<H: TransactionHost>(
                 broker_log::debug!(node = coordinator.0, %error, "cannot reach the transaction coordinator");
                 ErrorCode::COORDINATOR_NOT_AVAILABLE
             }),
-    };
-    verdict(code)
+    }
+}
+
+fn is_coordinator_unavailable(code: ErrorCode) -> bool {
+    matches!(
+        code,
+        ErrorCode::NOT_COORDINATOR
+            | ErrorCode::COORDINATOR_LOAD_IN_PROGRESS
+            | ErrorCode::COORDINATOR_NOT_AVAILABLE
+    )
 }
 
 /// Returns the error code, which is the same for all partitions of a transaction.

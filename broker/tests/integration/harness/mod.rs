@@ -147,7 +147,7 @@ impl RunningBroker {
         (self.stop(), self.dir.take().expect("the broker owns its directory"))
     }
 
-    fn signal(&self, signal: &str) {
+    pub(crate) fn signal(&self, signal: &str) {
         let pid = self.child.id().to_string();
         assert!(Command::new("kill").args([signal, &pid]).status().expect("kill runs").success());
     }

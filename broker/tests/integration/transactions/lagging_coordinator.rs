@@ -8,10 +8,13 @@ use std::thread;
 use protocol::ErrorCode;
 use protocol::messages::create_topics::{CreatableReplicaAssignment, CreatableTopic, CreateTopicsRequest};
 
-use super::producer::{Producer, Protocol, TOPIC, committed_values, write_pipelined};
+use super::producer::{
+    Producer, Protocol, TOPIC, TRANSACTION_KEY_TYPE, TRANSACTIONAL_ID, committed_values, find_coordinator,
+    write_pipelined,
+};
 use crate::client::Client;
 use crate::harness::cluster::{RunningCluster, free_ports};
-use crate::harness::wait_until;
+use crate::harness::{RunningBroker, wait_until};
 use crate::heartbeats::{HELLO_BYTES, PURPOSE_OFFSET, forward};
 
 /// The purpose byte of the links that replicate metadata.
@@ -44,23 +47,19 @@ fn proxy(target: SocketAddr, gate: Arc<Mutex<()>>) -> SocketAddr {
     address
 }
 
-#[test]
-fn a_partition_joins_a_transaction_only_when_the_coordinator_knows_it() {
+/// Starts a controller, and a broker whose metadata is held back while `gate` is locked.
+fn start_coordinator(gate: &Arc<Mutex<()>>) -> (RunningCluster, RunningBroker) {
     let cluster = RunningCluster::start_controllers(1, &["cores=0", "broker_session_timeout_ms=120000"]);
-    let gate = Arc::new(Mutex::new(()));
     let listen_address = SocketAddr::from((Ipv4Addr::LOCALHOST, free_ports(1)[0]));
-    let advertised = proxy(listen_address, Arc::clone(&gate));
+    let advertised = proxy(listen_address, Arc::clone(gate));
     let coordinator = cluster
         .join(2, &[&format!("cluster_listen={listen_address}"), &format!("cluster_advertise={advertised}")]);
-    let coordinator_client = &mut Client::new(&coordinator);
-    // The internal topics are created while this is the only broker.
-    let mut producer = Producer::init(coordinator_client, Protocol::New);
-    let leader = cluster.join(3, &[]);
-    let leader_client = &mut Client::new(&leader);
+    (cluster, coordinator)
+}
 
-    let lagging = gate.lock().expect("not poisoned");
+fn create_topic_on(client: &mut Client, brokers: &[i32]) {
     let assignment =
-        CreatableReplicaAssignment { broker_ids: [3].into_iter().collect(), ..Default::default() };
+        CreatableReplicaAssignment { broker_ids: brokers.iter().copied().collect(), ..Default::default() };
     let topic = CreatableTopic {
         name: TOPIC.into(),
         num_partitions: -1,
@@ -69,8 +68,54 @@ fn a_partition_joins_a_transaction_only_when_the_coordinator_knows_it() {
         ..Default::default()
     };
     let request = CreateTopicsRequest { topics: vec![topic], timeout_ms: 10_000, ..Default::default() };
-    let created = leader_client.call(&request, 7, |response| ErrorCode(response.topics[0].error_code));
+    let created = client.call(&request, 7, |response| ErrorCode(response.topics[0].error_code));
     assert_eq!(created, ErrorCode::NONE);
+}
+
+#[test]
+fn a_first_batch_waits_for_the_coordinator_while_its_broker_is_the_leader() {
+    for stops in [false, true] {
+        let gate = Arc::new(Mutex::new(()));
+        let (cluster, coordinator) = start_coordinator(&gate);
+        let producer = Producer::init(&mut Client::new(&coordinator), Protocol::New);
+        let (leader, follower) = (cluster.join(3, &[]), cluster.join(4, &[]));
+        let client = &mut Client::new(&leader);
+        let lagging = gate.lock().expect("not poisoned");
+        create_topic_on(client, &[3, 4]);
+        // A batch that needs no coordinator shows that the leader is ready.
+        let plain = Producer { id: -1, epoch: -1, ..producer.clone() }.frame(0, -1, "plain", false);
+        wait_until(|| {
+            client.send_raw(&plain);
+            producer.produce_result(client).is_none()
+        });
+
+        client.send_raw(&producer.frame(0, 0, "first", true));
+        // These round trips follow the leader's first attempt.
+        for node in [&leader, &coordinator, &follower] {
+            find_coordinator(&mut Client::new(node), TRANSACTION_KEY_TYPE, TRANSACTIONAL_ID);
+        }
+        if stops {
+            leader.signal("-TERM");
+            assert_eq!(producer.produce_result(client), ErrorCode::NOT_LEADER_OR_FOLLOWER);
+        } else {
+            drop(lagging);
+            assert_eq!(producer.produce_result(client), ErrorCode::NONE);
+        }
+    }
+}
+
+#[test]
+fn a_partition_joins_a_transaction_only_when_the_coordinator_knows_it() {
+    let gate = Arc::new(Mutex::new(()));
+    let (cluster, coordinator) = start_coordinator(&gate);
+    let coordinator_client = &mut Client::new(&coordinator);
+    // The internal topics are created while this is the only broker.
+    let mut producer = Producer::init(coordinator_client, Protocol::New);
+    let leader = cluster.join(3, &[]);
+    let leader_client = &mut Client::new(&leader);
+
+    let lagging = gate.lock().expect("not poisoned");
+    create_topic_on(leader_client, &[3]);
     assert_eq!(producer.write(leader_client, 0, "committed"), ErrorCode::NOT_ENOUGH_REPLICAS);
 
     drop(lagging);

@@ -140,7 +140,8 @@ fn a_former_leader_acknowledges_a_batch_exactly_if_its_successor_has_it() {
         cluster.publish();
         assert!((&mut results).now_or_never().is_none(), "the outcome is not known yet");
 
-        cluster.settle();
+        // Too few rounds to reach the timeout.
+        cluster.exchange_frames(10);
         let results = results.now_or_never().unwrap();
         let result = results[0].as_ref().map(|success| success.base_offset).map_err(|failure| failure.code);
         assert_eq!(result, if is_replicated { Ok(0) } else { Err(ErrorCode::NOT_LEADER_OR_FOLLOWER) });
