@@ -22,6 +22,9 @@ SIZE, CALL_SECONDS = 100, 30
 # librdkafka's send_offsets_to_transaction may never return when the broker that it took for the group's coordinator has been away, whatever its time-out
 # (https://github.com/confluentinc/librdkafka/issues/5511). The whole group waits for such a member.
 HANGS_SECONDS = 45
+# librdkafka purges its queue once per abort_transaction call. If it misses a batch that awaits a retry, the call times out and must be repeated,
+# with Apache Kafka too. See "Graceful shutdown" in docs/troubleshoot.md.
+ABORT_SECONDS = 3
 PROTOCOL = os.environ.get("COPY_PROTOCOL")
 QUICK_RECOVERY = {"reconnect.backoff.max.ms": 200, "topic.metadata.refresh.interval.ms": 1000}
 CONSUMER = {"group.protocol": PROTOCOL} if PROTOCOL else {
@@ -108,7 +111,7 @@ class Copier:
         if producer is None:
             return
         try:
-            self.insist(lambda: producer.abort_transaction(CALL_SECONDS))
+            self.insist(lambda: producer.abort_transaction(ABORT_SECONDS))
             self.say("aborted", count)
         except KafkaException as error:
             self.say("replaced", error)
