@@ -58,8 +58,7 @@ fn start_coordinator(gate: &Arc<Mutex<()>>) -> (RunningCluster, RunningBroker) {
 }
 
 fn create_topic_on(client: &mut Client, brokers: &[i32]) {
-    let assignment =
-        CreatableReplicaAssignment { broker_ids: brokers.iter().copied().collect(), ..Default::default() };
+    let assignment = CreatableReplicaAssignment { broker_ids: brokers.to_vec(), ..Default::default() };
     let topic = CreatableTopic {
         name: TOPIC.into(),
         num_partitions: -1,
