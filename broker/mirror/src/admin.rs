@@ -144,10 +144,13 @@ pub(crate) async fn cut(client: &Client, max_bytes: usize) -> Result<Cut, Client
         .map_err(|error| ClientError::Protocol { address, reason: format!("invalid cut: {error}") })
 }
 
-pub(crate) async fn peer_mirror(client: &Client, name: &str) -> Result<Option<PeerMirror>, ClientError> {
+pub(crate) async fn peer_mirror(
+    client: &Client,
+    name: &str,
+    includes_copied: bool,
+) -> Result<Option<PeerMirror>, ClientError> {
     let mut connection = client.controller().await?;
-    let request =
-        DescribeMirrorsRequest { name: Some(name.into()), includes_copied: true, ..Default::default() };
+    let request = DescribeMirrorsRequest { name: Some(name.into()), includes_copied, ..Default::default() };
     let response = connection.call(&request).await?;
     let action = || format!("describing the source's mirror '{name}'");
     check(action, response.error_code, response.error_message.as_deref())?;

@@ -3,7 +3,7 @@
 use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 
-use broker_engine::mirror::source::{SourceGroups, too_many_offsets};
+use broker_engine::mirror::source::{SourceGroups, TooManyOffsets};
 use coord::metadata::mirror::{CommittedOffset, GroupOffsets};
 use coord::mirror::Selection;
 use futures::future::try_join_all;
@@ -32,8 +32,8 @@ impl Allowance {
         let bytes: usize =
             offsets.map(|(_, offset)| size_of::<CommittedOffset>() + offset.metadata.len()).sum();
         self.used_bytes.set(self.used_bytes.get() + bytes);
-        if self.used_bytes.get() > self.max_bytes {
-            let (code, message) = (ErrorCode::OFFSET_METADATA_TOO_LARGE, too_many_offsets(self.max_bytes));
+        if let Err(error) = TooManyOffsets::check(self.used_bytes.get(), self.max_bytes) {
+            let (code, message) = (ErrorCode::OFFSET_METADATA_TOO_LARGE, error.to_string());
             check(|| "fetching group offsets".to_owned(), code.0, Some(&message))?;
         }
         Ok(bytes)

@@ -110,8 +110,8 @@ impl Source for ClusterSource {
         self.worker.call(async move |_, client| admin::cut(client, max_bytes).await)
     }
 
-    fn peer_mirror(&self, name: String) -> SourceFuture<'_, Option<PeerMirror>> {
-        self.worker.call(async move |_, client| admin::peer_mirror(client, &name).await)
+    fn peer_mirror(&self, name: String, includes_copied: bool) -> SourceFuture<'_, Option<PeerMirror>> {
+        self.worker.call(async move |_, client| admin::peer_mirror(client, &name, includes_copied).await)
     }
 
     fn alter_peer_mirror(&self, request: AlterMirrorRequest<'static>) -> SourceFuture<'_, ()> {

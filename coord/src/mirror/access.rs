@@ -97,7 +97,7 @@ pub fn follow_acls(image: &MetadataImage, mirror: Option<&Mirror>, source: &AclS
     let revoked: Acls = owned.iter().filter(is_revoked).cloned().collect();
     // After a change of the scope, the source may still have an ACL that is no longer selected.
     desired.extend(owned.intersection(&source.acls).cloned());
-    // The source's ACLs say nothing about a topic that it no longer has.
+    // The source's ACLs do not apply to a topic that it no longer has.
     desired.extend(
         acls::narrowed(&revoked, &orphans).into_iter().filter(|acl| acl.permission == Permission::Deny),
     );

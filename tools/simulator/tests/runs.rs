@@ -154,7 +154,7 @@ fn mirroring_runs_are_deterministic_and_switch_in_every_way() {
         let report = mirrored(seed);
         assert_eq!(report.violation, None, "seed {seed}");
         unseen.retain(|counter| report.counts.get(counter) <= Some(&0));
-        if unseen.is_empty() {
+        if unseen.is_empty() && seed + 1 >= SEEDS / 2 {
             break;
         }
     }

@@ -47,7 +47,7 @@ pub(super) fn bytes_max(host: &impl MirrorHost) -> usize {
 
 pub(super) fn charge(host: &impl MirrorHost, groups: &[GroupOffsets]) -> Charge {
     let mut charge = host.fetch_budget().charge();
-    charge.set(COPIES * groups.iter().map(GroupOffsets::bytes).sum::<usize>());
+    charge.set(COPIES * GroupOffsets::total_bytes(groups));
     charge
 }
 
@@ -153,8 +153,16 @@ async fn rewind<H: MirrorHost>(host: &Rc<H>, name: &str, ends: BTreeMap<TopicIdP
         return true;
     }
     let report = write(host, name, Vec::new(), Some(SwitchOffsets { ends, cut_topics: Vec::new() })).await;
-    let image = host.image();
-    let is_settled = |id| report.current(&image, id).is_some();
+    has_all_coordinators(&host.image(), &report, |_| false)
+}
+
+/// Whether the report is from the current leader of each coordinator that is not `is_optional`.
+fn has_all_coordinators(
+    image: &MetadataImage,
+    report: &StepReport,
+    is_optional: impl Fn(TopicIdPartition) -> bool,
+) -> bool {
+    let is_settled = |id| report.current(image, id).is_some() || is_optional(id);
     image.topic(GROUP_METADATA_TOPIC).is_some_and(|topic| partition_ids(topic).all(is_settled))
 }
 
@@ -226,12 +234,8 @@ pub(super) async fn finish<H: MirrorHost>(host: &Rc<H>, name: &str, cut: Option<
     }
     let report = write(host, name, groups, Some(switch)).await;
     let image = host.image();
-    let is_settled = |id| {
-        report.current(&image, id).is_some()
-            || cut.is_none() && image.partition(id).is_some_and(|state| !state.leader.is_some())
-    };
-    let mut is_complete =
-        image.topic(GROUP_METADATA_TOPIC).is_some_and(|topic| partition_ids(topic).all(is_settled));
+    let is_leaderless = |id| image.partition(id).is_some_and(|state| !state.leader.is_some());
+    let mut is_complete = has_all_coordinators(&image, &report, |id| cut.is_none() && is_leaderless(id));
     for (group, code) in &report.rejected_groups {
         let code = ErrorCode(*code);
         broker_log::warn!(

@@ -87,8 +87,8 @@ pub trait Source {
     /// exceed `max_bytes`.
     fn cut(&self, max_bytes: usize) -> SourceFuture<'_, Cut>;
 
-    /// The source's own mirror of this name.
-    fn peer_mirror(&self, name: String) -> SourceFuture<'_, Option<PeerMirror>>;
+    /// The source's own mirror of this name. [`PeerMirror::copied`] is empty unless `includes_copied`.
+    fn peer_mirror(&self, name: String, includes_copied: bool) -> SourceFuture<'_, Option<PeerMirror>>;
 
     /// Sends `fence` or `unfence`.
     fn alter_peer_mirror(&self, request: AlterMirrorRequest<'static>) -> SourceFuture<'_, ()>;
@@ -145,12 +145,22 @@ pub struct SourceGroups {
     pub denied: Vec<String>,
 }
 
-/// Says that group offsets exceed the limit that [`Source::groups`] or [`Source::cut`] was given.
-pub fn too_many_offsets(max_bytes: usize) -> String {
-    format!(
-        "the source's group offsets exceed {} KiB. Raise the setting memory in the mirror's cluster, or deny the mirror's user DESCRIBE on large groups and exclude them",
-        max_bytes >> 10
-    )
+/// Group offsets exceed the limit that [`Source::groups`] or [`Source::cut`] was given.
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "the source's group offsets exceed {} KiB. Raise the setting memory in the mirror's cluster, or deny the mirror's user DESCRIBE on large groups and exclude them",
+    max_bytes >> 10
+)]
+pub struct TooManyOffsets {
+    max_bytes: usize,
+}
+
+impl TooManyOffsets {
+    /// # Errors
+    /// `bytes` exceeds `max_bytes`.
+    pub fn check(bytes: usize, max_bytes: usize) -> Result<(), TooManyOffsets> {
+        if bytes <= max_bytes { Ok(()) } else { Err(TooManyOffsets { max_bytes }) }
+    }
 }
 
 #[derive(Debug, Clone)]

@@ -1,5 +1,5 @@
 //! Tests of operators' mistakes and disasters. In each, no record is lost, and the health check or the command
-//! says what is wrong.
+//! reports the problem.
 
 use super::commands::{assert_has, mirrored_pair};
 use super::*;
@@ -209,13 +209,28 @@ fn a_cluster_cannot_mirror_itself() {
     assert!(!is_read_only(&site, "t"));
 }
 
+/// A bucket for the restore points of one cluster.
+struct Bucket(tempfile::TempDir);
+
+impl Bucket {
+    fn new() -> Bucket {
+        Bucket(tempfile::tempdir().expect("a directory"))
+    }
+
+    fn site(&self) -> Site {
+        let url = format!("remote_url=file://{}", self.0.path().display());
+        Site::start(&[&url, "restore_point_interval_ms=200", "remote_tier_all_topics=true"])
+    }
+
+    fn restore(&self, site: &Site) {
+        run(site, &format!("cluster restore file://{} --force", self.0.path().display()));
+    }
+}
+
 #[test]
 fn a_standby_that_is_restored_from_a_backup_is_paused_until_it_is_resumed() {
-    let bucket = tempfile::tempdir().expect("a directory");
-    let url = format!("file://{}", bucket.path().display());
-    let settings =
-        [&format!("remote_url={url}"), "restore_point_interval_ms=200", "remote_tier_all_topics=true"];
-    let (source, mut standby) = (Site::start(&[]), Site::start(&settings));
+    let bucket = Bucket::new();
+    let (source, mut standby) = (Site::start(&[]), bucket.site());
     run(&source, "topic create t");
     brokerctl(&source, "produce t", &numbers(1..=3));
     create(&standby, &source, "");
@@ -224,8 +239,8 @@ fn a_standby_that_is_restored_from_a_backup_is_paused_until_it_is_resumed() {
     standby.kill();
     brokerctl(&source, "produce t", "4\n");
 
-    let restored = Site::start(&settings);
-    run(&restored, &format!("cluster restore {url} --force"));
+    let restored = bucket.site();
+    bucket.restore(&restored);
     await_unhealthy(&restored, "restored");
     assert_eq!(describe(&restored)["state"], "paused");
     assert!(is_read_only(&restored, "t"));
@@ -236,11 +251,8 @@ fn a_standby_that_is_restored_from_a_backup_is_paused_until_it_is_resumed() {
 
 #[test]
 fn a_mirror_continues_with_a_source_that_is_restored_from_a_backup() {
-    let bucket = tempfile::tempdir().expect("a directory");
-    let url = format!("file://{}", bucket.path().display());
-    let settings =
-        [&format!("remote_url={url}"), "restore_point_interval_ms=200", "remote_tier_all_topics=true"];
-    let (mut source, standby) = (Site::start(&settings), Site::start(&[]));
+    let bucket = Bucket::new();
+    let (mut source, standby) = (bucket.site(), Site::start(&[]));
     run(&source, "topic create t");
     brokerctl(&source, "produce t", &numbers(1..=3));
     create(&standby, &source, "");
@@ -248,10 +260,10 @@ fn a_mirror_continues_with_a_source_that_is_restored_from_a_backup() {
     await_restore_point(&source);
     source.kill();
 
-    let restored = Site::start(&settings);
+    let restored = bucket.site();
     let update = format!("mirror update dr --from {}", restored.kafka);
     assert_has(&error_of(&standby, &update), &["another cluster"]);
-    run(&restored, &format!("cluster restore {url} --force"));
+    bucket.restore(&restored);
     assert_has(&run(&standby, &update), &["which was restored from"]);
     brokerctl(&restored, "produce t", "4\n");
     await_copied(&standby, &restored, "t");

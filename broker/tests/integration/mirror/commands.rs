@@ -1,4 +1,4 @@
-//! Tests of each `brokerctl mirror` command, and of what it tells the operator.
+//! Tests of each `brokerctl mirror` command, and of its output.
 
 use serde_json::json;
 

@@ -106,6 +106,25 @@ fn offsets_follow_the_source_in_both_directions_until_the_failover() {
     assert_eq!((offset_of(&target, "g"), offset_of(&target, "private")), (Some(3), None));
 }
 
+/// Pauses the mirror once it has copied a group that its newest cut lacks, and returns that group.
+fn copy_group_after_cut(source: &RunningBroker, target: &RunningBroker) -> String {
+    let attempt = |number| {
+        let (group, cut_time_ms) = (format!("later-{number}"), describe(target)["cut_time_ms"].clone());
+        reset(source, &group, 1);
+        wait_until(|| offset_of(target, &group) == Some(1));
+        run(target, "mirror pause dr");
+        if describe(target)["cut_time_ms"] == cut_time_ms {
+            return Some(group);
+        }
+        let resumed_ms = now_ms();
+        run(target, "mirror resume dr");
+        reset(source, &group, 0);
+        await_cut(target, resumed_ms);
+        None
+    };
+    (0..10).find_map(attempt).expect("offsets are copied more often than cuts")
+}
+
 #[test]
 fn a_consistent_failover_installs_the_offsets_of_its_cut() {
     let (mut source, target) = Site::pair();
@@ -117,14 +136,14 @@ fn a_consistent_failover_installs_the_offsets_of_its_cut() {
     process(&mut producer, &mut client, 2);
     create(&target, &source, "");
     await_cut(&target, 0);
+    let later = copy_group_after_cut(&source, &target);
     source.kill();
-    run(&target, "mirror pause dr");
     for (group, offset) in [("g", 3), ("local", 2)] {
         reset(&target, group, offset);
     }
 
     run(&target, "mirror failover dr --consistent");
-    assert_eq!(["g", "local"].map(|group| offset_of(&target, group)), [Some(1), Some(2)]);
+    assert_eq!(["g", "local", &later].map(|group| offset_of(&target, group)), [Some(1), Some(2), None]);
     for partition in 0..2 {
         assert_eq!(committed_values(&mut Client::new(&target), partition), ["1"]);
     }

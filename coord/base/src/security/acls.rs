@@ -126,7 +126,7 @@ impl Acls {
     pub fn for_resource<'a>(
         &'a self,
         resource_type: ResourceType,
-        name: &'a str,
+        name: &str,
     ) -> impl Iterator<Item = &'a AclBinding> {
         let literal = [Some(name), Some(WILDCARD).filter(|_| name != WILDCARD)].into_iter().flatten();
         let literal =

@@ -72,10 +72,12 @@ pub struct GroupOffsets {
 wire_struct!(GroupOffsets: group, is_share_group, has_members, offsets);
 
 impl GroupOffsets {
-    /// Its approximate size in memory.
-    pub fn bytes(&self) -> usize {
-        let offsets = self.offsets.iter().map(|offset| size_of_val(offset) + offset.metadata.len());
-        size_of_val(self) + self.group.len() + offsets.sum::<usize>()
+    /// The approximate size of `groups` in memory.
+    pub fn total_bytes(groups: &[GroupOffsets]) -> usize {
+        let offsets = groups.iter().flat_map(|group| &group.offsets);
+        size_of_val(groups)
+            + groups.iter().map(|group| group.group.len()).sum::<usize>()
+            + offsets.map(|offset| size_of_val(offset) + offset.metadata.len()).sum::<usize>()
     }
 }
 

@@ -2,7 +2,7 @@
 //!
 //! - `definition`: what an operator has configured; `state`: the states of a mirror and its partitions;
 //! - `cut`: a consistent state of the source; `problem`: what needs an operator's attention;
-//! - `change`: the records, and their replay; `report`: what partition leaders tell the controller.
+//! - `change`: the records, and their replay; `report`: partition leaders' reports to the controller.
 //!
 //! All of it requires format version 3.
 

@@ -55,7 +55,7 @@ pub(crate) struct MirroringProfile {
 }
 
 impl MirroringProfile {
-    /// Whether tombstones expire during the run. A mirror can then only tell that it has missed one if the
+    /// Whether tombstones expire during the run. A mirror can then only detect that it has missed one if the
     /// clocks are right.
     pub(crate) fn expires_tombstones(&self) -> bool {
         self.delete_retention_ms == Some(SHORT_RETENTION_MS)

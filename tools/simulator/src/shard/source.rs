@@ -274,13 +274,10 @@ impl Source for OtherCluster {
         self.call_waiting(Target::Controller, CUT_WAIT, move |shard| take(shard).boxed_local())
     }
 
-    fn peer_mirror(&self, name: String) -> SourceFuture<'_, Option<PeerMirror>> {
+    fn peer_mirror(&self, name: String, includes_copied: bool) -> SourceFuture<'_, Option<PeerMirror>> {
         self.call(Target::Controller, async move |shard| {
-            let request = DescribeMirrorsRequest {
-                name: Some(name.into()),
-                includes_copied: true,
-                ..Default::default()
-            };
+            let request =
+                DescribeMirrorsRequest { name: Some(name.into()), includes_copied, ..Default::default() };
             let response = control::describe(&shard, &request).await;
             check(response.error_code, response.error_message.as_deref())?;
             Ok(response.mirrors.first().map(PeerMirror::from))

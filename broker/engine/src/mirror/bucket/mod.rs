@@ -29,7 +29,7 @@ use uuid::Uuid;
 use self::point::Point;
 use super::source::{
     FetchSession, PeerMirror, PerPartition, RESTORED_SOURCE, Source, SourceCluster, SourceConfig,
-    SourceError, SourceFuture, SourceGroups, SourceRange, SourceTopic, too_many_offsets,
+    SourceError, SourceFuture, SourceGroups, SourceRange, SourceTopic, TooManyOffsets,
 };
 
 /// The restore points are listed four times per interval, within these limits.
@@ -178,10 +178,9 @@ impl BucketSource {
         let selection = self.selection.as_ref().map_err(SourceError::clone)?;
         let mut groups = self.offsets.lock().await.groups_at(point).await?;
         groups.retain(|group| selection.includes_group(&group.group));
-        match groups.iter().map(GroupOffsets::bytes).sum::<usize>() <= max_bytes {
-            true => Ok(groups),
-            false => Err(SourceError::Misconfigured(too_many_offsets(max_bytes))),
-        }
+        TooManyOffsets::check(GroupOffsets::total_bytes(&groups), max_bytes)
+            .map_err(|error| SourceError::Misconfigured(error.to_string()))?;
+        Ok(groups)
     }
 }
 
@@ -276,7 +275,7 @@ impl Source for BucketSource {
         })
     }
 
-    fn peer_mirror(&self, _name: String) -> SourceFuture<'_, Option<PeerMirror>> {
+    fn peer_mirror(&self, _name: String, _includes_copied: bool) -> SourceFuture<'_, Option<PeerMirror>> {
         Box::pin(async { Err(SourceError::Unsupported("mirrors")) })
     }
 

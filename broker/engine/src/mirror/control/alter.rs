@@ -162,14 +162,22 @@ async fn connect<H: MirrorHost>(
     }
     let source = host.open_source(definition, pinned_id);
     let cluster = source.describe(None).await.map_err(unusable)?;
-    match (&cluster.cluster_id, pinned_id) {
-        (id, _) if *id == cluster_id(&**host) => {
-            invalid("The source is this cluster, which cannot mirror itself.".to_owned())
-        }
-        (id, Some(pinned)) if id != pinned => invalid(format!(
-            "These settings lead to cluster {id}, but the mirror's source is cluster {pinned}."
-        )),
-        _ => Ok((source, cluster)),
+    if cluster.cluster_id == cluster_id(&**host) {
+        return invalid("The source is this cluster, which cannot mirror itself.".to_owned());
+    }
+    if let Some(pinned_id) = pinned_id {
+        check_cluster_id(&cluster, pinned_id)?;
+    }
+    Ok((source, cluster))
+}
+
+fn check_cluster_id(cluster: &SourceCluster, pinned_id: &str) -> Result<(), CoordError> {
+    match cluster.cluster_id == pinned_id {
+        true => Ok(()),
+        false => Err(CoordError::InvalidConfig(format!(
+            "These settings lead to another cluster, {}. The mirror's source is cluster {pinned_id}.",
+            cluster.cluster_id
+        ))),
     }
 }
 
@@ -192,7 +200,7 @@ async fn create<H: MirrorHost>(
     let definition = define(&Definition::selecting_all(), settings)?;
     let (source, cluster) = connect(host, &definition, None).await?;
     let (topics, problems) = sync::plan(host, &definition, &*source).await.map_err(unusable)?;
-    let mirror = match source.peer_mirror(name.to_owned()).await {
+    let mirror = match source.peer_mirror(name.to_owned(), false).await {
         // Only a switch needs the permission to describe the source's mirrors.
         Err(SourceError::Unsupported(_) | SourceError::Rejected(..)) => None,
         mirror => mirror.map_err(unusable)?,
@@ -231,10 +239,11 @@ async fn update<H: MirrorHost>(
             let ids: BTreeSet<_> = own.topics.values().map(|link| link.source_topic_id).collect();
             cluster.topics.iter().any(|topic| ids.contains(&topic.id))
         };
-        cluster_id = match connect(host, &definition, None).await {
-            Ok((_, cluster)) if is_restored(&cluster) => cluster.cluster_id,
-            _ => connect(host, &definition, Some(&cluster_id)).await?.1.cluster_id,
-        };
+        let (_, cluster) = connect(host, &definition, None).await?;
+        if !is_restored(&cluster) {
+            check_cluster_id(&cluster, &cluster_id)?;
+        }
+        cluster_id = cluster.cluster_id;
     }
     let (image, selection) = (host.image(), selection(&definition)?);
     let names = own.topics.keys().filter_map(|id| Some(&*image.topic_by_id(*id)?.name));
@@ -302,7 +311,7 @@ async fn failback<H: MirrorHost>(
     let mut definition =
         define(status.map_or(&Definition::selecting_all(), |own| &own.definition), settings)?;
     let (source, cluster) = connect(host, &definition, status.map(|own| &*own.source_cluster_id)).await?;
-    let mirror = match source.peer_mirror(name.to_owned()).await {
+    let mirror = match source.peer_mirror(name.to_owned(), true).await {
         Err(SourceError::Unsupported(_)) => None,
         mirror => mirror.map_err(unusable)?,
     };

@@ -118,7 +118,7 @@ fn described_partition(
     let source_end = match fork {
         Some(fork) if phase.switch() == Some(Switch::Promote) => Some(fork.offset),
         Some(fork) => fork.source_end,
-        // Nothing is fetched, so the last known end says nothing about the lag.
+        // Nothing is fetched, so the lag is unknown.
         None if phase == Phase::Paused || matches!(partition.state, PartitionState::Diverged(_)) => None,
         None => status.and_then(|status| status.source_end),
     };

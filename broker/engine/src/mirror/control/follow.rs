@@ -51,7 +51,7 @@ impl<H: MirrorHost> Driver<H> {
         let mut usable_ms = self.after(CUT_FAILURE_TICKS);
         loop {
             let cut = self.mirror().and_then(|mirror| mirror.cut.clone());
-            let bytes = cut.iter().flat_map(|cut| &cut.groups).map(GroupOffsets::bytes).sum::<usize>();
+            let bytes = cut.map_or(0, |cut| GroupOffsets::total_bytes(&cut.groups));
             let due_ms = self.after(CUT_INTERVAL_TICKS.max((bytes / CUT_BYTES_PER_TICK) as u32));
             self.pass_if_due(&mut passes).await;
             let mut followed = self.follow_cut(&mut passes).await;
@@ -103,7 +103,7 @@ impl<H: MirrorHost> Driver<H> {
         Ok(cut)
     }
 
-    /// Takes a cut, and stores it once it is copied. The error says why it is unusable.
+    /// Takes a cut, and stores it once it is copied. The error is the reason why it is unusable.
     async fn follow_cut(&self, passes: &mut Passes) -> Result<(), String> {
         let Some(before) = self.mirror() else { return Ok(()) };
         let partitions = self.partitions().await;

@@ -84,7 +84,7 @@ impl<H: MirrorHost> Driver<H> {
 
     /// The other cluster's mirror of this name.
     async fn peer(&self) -> Result<Option<PeerMirror>, SourceError> {
-        self.source.peer_mirror(self.name.clone()).await
+        self.source.peer_mirror(self.name.clone(), false).await
     }
 
     /// Fences the source of a failover, and then reports whether both clusters accept producers.

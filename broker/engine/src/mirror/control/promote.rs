@@ -2,7 +2,6 @@
 //!
 //! This broker is fenced and takes that cut itself. For Kafka, it is the state that has not changed for a while.
 
-use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 
 use coord::metadata::decide::mirrors::Progress;
@@ -33,8 +32,7 @@ enum Delay {
 
 impl<H: MirrorHost> Driver<H> {
     pub(super) async fn promote(&self, passes: &mut Passes) {
-        let (mut delay, mut is_caught_up) = (self.ticks(1) / 50, false);
-        let is_fenced = Cell::new(false);
+        let (mut delay, mut is_caught_up, mut is_fenced) = (self.ticks(1) / 50, false, false);
         loop {
             let attempt = async {
                 if !is_caught_up {
@@ -42,13 +40,13 @@ impl<H: MirrorHost> Driver<H> {
                     self.check_feasible(passes).await?;
                     is_caught_up = true;
                 }
-                self.copy_final_cut(passes, &is_fenced).await
+                self.copy_final_cut(passes, &mut is_fenced).await
             };
             let problem = match attempt.await {
                 Ok(()) => None,
                 Err(Delay::Source(error)) => Some(source_problem(&error)),
                 Err(Delay::Waiting(cause)) => {
-                    let kind = if is_fenced.get() { ProblemKind::NotWritable } else { ProblemKind::Notice };
+                    let kind = if is_fenced { ProblemKind::NotWritable } else { ProblemKind::Notice };
                     Some(Problem::new(kind, "", format!("The promotion is waiting: {cause}.")))
                 }
             };
@@ -91,11 +89,11 @@ impl<H: MirrorHost> Driver<H> {
         self.check_final(&cut, &mirror)
     }
 
-    async fn copy_final_cut(&self, passes: &mut Passes, is_fenced: &Cell<bool>) -> Result<(), Delay> {
+    async fn copy_final_cut(&self, passes: &mut Passes, is_fenced: &mut bool) -> Result<(), Delay> {
         let Some(before) = self.mirror() else { return Ok(()) };
         let cut = match self.fence(&before).await {
             Ok(()) => {
-                is_fenced.set(true);
+                *is_fenced = true;
                 self.take_cut(passes).await?
             }
             Err(SourceError::Unsupported(_)) => self.await_quiet(&before).await?,

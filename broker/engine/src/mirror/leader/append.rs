@@ -185,7 +185,7 @@ impl<H: MirrorHost> Fetcher<H> {
             if let Some(missing) = missing_epoch(state, LeaderEpoch(epoch), end, next) {
                 return Ok(Pause::Report(LeaderEvent::SourceEpoch(missing)));
             }
-            // A later leader cannot tell the copy's age from its files, which a repair or a move renews.
+            // A later leader cannot derive the copy's age from its files, which a repair or a move renews.
             if state.caught_up_ms.is_none()
                 && log.log().config().cleanup_compact
                 && let Some(time_ms) = partition.caught_up_ms.get()

@@ -157,7 +157,7 @@ fn shorter_source(source_end: Offset, end: Offset) -> String {
     format!("the source's log ends at offset {source_end}, but was copied up to offset {end}")
 }
 
-/// What a response says about a log that is not verified yet.
+/// The result of comparing an unverified log with a fetch response.
 pub(super) enum Confirmation {
     Confirmed,
     /// The source has not returned the log's end yet, as while the high watermark of its new leader lags.

@@ -147,17 +147,17 @@ impl<H: MirrorHost> Attempt<H> {
                 stable_end < end && stable_end < log.local_start_offset() && log.is_remote(stable_end);
             // Uploaded records may be evicted before the truncation. A cut prevents that.
             let is_uploaded = log.manifest().is_some_and(|manifest| stable_end < end.min(manifest.end));
-            let is_evicted = is_evicted || has_source && is_uploaded;
-            if (is_evicted || log.clean_end() > stable_end) && !has_source {
+            let may_be_evicted = is_evicted || has_source && is_uploaded;
+            if (may_be_evicted || log.clean_end() > stable_end) && !has_source {
                 return Err(ResyncError::Blocked(format!(
                     "records after the cut have already affected compaction or tiering, so the log cannot return to offset {end}. To fail over with all copied records, run 'brokerctl mirror failover {}' without --consistent.",
                     self.mirror
                 )));
             } else if has_source && log.may_be_compacted_beyond(stable_end)
-                || is_evicted && stable_end <= log_start
+                || may_be_evicted && stable_end <= log_start
             {
                 return restart(Offset::ZERO);
-            } else if !is_evicted {
+            } else if !may_be_evicted {
                 let removed_ms = self.first_timestamp(end).await?;
                 return Ok(Plan { truncation: Truncation { stable_end, removed_ms, ..at(end) }, open });
             }

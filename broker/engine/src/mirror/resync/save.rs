@@ -126,7 +126,7 @@ impl<H: MirrorHost> Attempt<H> {
                 if let Some((id, _)) = role.filter(|(_, role)| *role == ROLE_DIVERGED) {
                     return Ok(TopicIdPartition::new(id, PartitionId(0)));
                 }
-                // The controller does not say why it fails, but decides by the same rules.
+                // The controller returns no error, but decides by the same rules.
                 create_diverged_topic(
                     &image,
                     topic,

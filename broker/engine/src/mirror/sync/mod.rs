@@ -142,9 +142,7 @@ impl Sync {
                 .topics
                 .iter()
                 .find(|topic| topic.name == coord::names::FOREIGN_SCHEMAS_TOPIC && live.contains(&topic.id));
-            let problem_count = pass.problems.len();
-            self.schemas.follow(&mut pass, foreign).await?;
-            self.lacks_schemas = pass.problems.len() > problem_count;
+            self.lacks_schemas = !self.schemas.follow(&mut pass, foreign).await?;
         }
         Ok(pass.problems)
     }

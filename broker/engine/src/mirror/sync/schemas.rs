@@ -83,18 +83,18 @@ pub(super) async fn check_access<H: MirrorHost>(pass: &mut Pass<'_, H>) -> Resul
 }
 
 impl Follower {
+    /// Returns false if it has reported a problem.
     pub(super) async fn follow<H: MirrorHost>(
         &mut self,
         pass: &mut Pass<'_, H>,
         foreign: Option<&SourceTopic>,
-    ) -> Result<(), SourceError> {
-        let mut memory = LogMemory::new(pass.host.fetch_budget());
+    ) -> Result<bool, SourceError> {
+        let (mut memory, problem_count) = (LogMemory::new(pass.host.fetch_budget()), pass.problems.len());
         let read = self.read(pass.source, foreign, &mut memory).await;
         let Some(Some((ends, log, foreign_log))) = pass.tolerate(read, ProblemKind::Sync, NOT_FOLLOWING)?
         else {
-            return Ok(());
+            return Ok(pass.problems.len() == problem_count);
         };
-        let problem_count = pass.problems.len();
         // The first round finds the contexts to claim, if there are new ones.
         for _ in 0..2 {
             let contexts = owned_contexts(&**pass.host, pass.name);
@@ -123,7 +123,8 @@ impl Follower {
                 break;
             }
         }
-        Ok(())
+        // Contexts that the source has added between the rounds are still missing.
+        Ok(self.imported.is_some())
     }
 
     /// Reads the logs, unless they are unchanged or absent.

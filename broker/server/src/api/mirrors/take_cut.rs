@@ -1,7 +1,7 @@
 //! TakeCut (key 20062): a consistent state of this cluster, for another cluster's mirror.
 
 use broker_engine::mirror::cuts;
-use broker_engine::mirror::source::too_many_offsets;
+use broker_engine::mirror::source::TooManyOffsets;
 use coord::metadata::mirror::{Cut, GroupOffsets};
 use coord::security::{Operation, ResourceType};
 use protocol::ErrorCode;
@@ -35,8 +35,7 @@ async fn take(call: &Call, max_bytes: usize) -> Result<Cut, Rejection> {
     for group in &mut cut.groups {
         group.offsets.retain(|offset| cut.ends.contains_key(&offset.id.topic_id));
     }
-    match cut.groups.iter().map(GroupOffsets::bytes).sum::<usize>() <= max_bytes {
-        true => Ok(cut),
-        false => Err((ErrorCode::OFFSET_METADATA_TOO_LARGE, too_many_offsets(max_bytes))),
-    }
+    TooManyOffsets::check(GroupOffsets::total_bytes(&cut.groups), max_bytes)
+        .map_err(|error| (ErrorCode::OFFSET_METADATA_TOO_LARGE, error.to_string()))?;
+    Ok(cut)
 }

@@ -3,7 +3,7 @@
 
 use coord_base::config::{MIRROR_ROLE, ROLE_DIVERGED};
 use coord_base::error::CoordError;
-use coord_base::security::acl::{AclBinding, PatternType, Permission, ResourceType, WILDCARD};
+use coord_base::security::acl::{AclBinding, PatternType, Permission, ResourceType};
 use coord_base::security::acls::Acls;
 use coord_base::types::LeaderEpoch;
 use storage::TopicIdPartition;
@@ -44,20 +44,15 @@ pub fn diverged_acls<'a>(acls: &'a Acls, topic: &TopicImage) -> Vec<(AclBinding,
         pattern_type: PatternType::Literal,
         ..origin.clone()
     };
-    let on_topic = |acl: &AclBinding| match acl.pattern_type {
-        PatternType::Prefixed => topic.name.starts_with(&acl.resource_name),
-        PatternType::Literal => [&*topic.name, WILDCARD].contains(&&*acl.resource_name),
-    };
-    let on_topics = || acls.iter().filter(|acl| acl.resource_type == ResourceType::Topic);
     let mut entries: Vec<_> =
-        on_topics().filter(|acl| on_topic(acl)).map(|acl| (literal(acl), acl)).collect();
+        acls.for_resource(ResourceType::Topic, &topic.name).map(|acl| (literal(acl), acl)).collect();
     let is_foreign_grant = |acl: &&AclBinding| {
         (acl.pattern_type, acl.permission) == (PatternType::Prefixed, Permission::Allow)
-            && name.starts_with(&acl.resource_name)
             && entries.iter().all(|(granted, _)| *granted != literal(acl))
     };
     let denial = |grant| (AclBinding { permission: Permission::Deny, ..literal(grant) }, grant);
-    let denials: Vec<_> = on_topics().filter(is_foreign_grant).map(denial).collect();
+    let denials: Vec<_> =
+        acls.for_resource(ResourceType::Topic, &name).filter(is_foreign_grant).map(denial).collect();
     entries.extend(denials);
     entries
 }
