@@ -10,6 +10,7 @@
 mod plan;
 mod reader;
 mod save;
+mod transactions;
 mod truncate;
 
 use std::cell::{Cell, RefCell};

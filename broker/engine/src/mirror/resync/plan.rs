@@ -1,7 +1,6 @@
 //! Decides where a log is truncated, and which transactions that affects.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::ops::Range;
+use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use coord::metadata::mirror::{Resync, Truncation};
@@ -11,11 +10,12 @@ use protocol::records::iter_batches;
 use storage::{Offset, TopicIdPartition};
 
 use super::reader::READ_BYTES;
+use super::transactions::OpenTransactions;
 use super::{Attempt, MirrorHost, ResyncError};
 use crate::mirror::source::{FetchPosition, FetchSession, Source, SourceError, SourceFetch};
 
 /// The offsets in the first step of a backward search. Each further step is larger.
-const FIRST_STEP: i64 = 256;
+pub(super) const FIRST_STEP: i64 = 256;
 /// How often the source may return nothing below its high watermark, as it does while it downloads.
 const EMPTY_FETCHES_MAX: usize = 30;
 
@@ -140,7 +140,7 @@ impl<H: MirrorHost> Attempt<H> {
             return restart(end);
         }
         loop {
-            let open = self.open_transactions(log_start..end).await?;
+            let OpenTransactions { open, may_be_compacted } = self.open_transactions(log_start..end).await?;
             let stable_end = open.values().copied().fold(end, Offset::min);
             // A chunk stores the outcomes of its transactions, so open ones must continue in the local log.
             let is_evicted =
@@ -153,7 +153,7 @@ impl<H: MirrorHost> Attempt<H> {
                     "records after the cut have already affected compaction or tiering, so the log cannot return to offset {end}. To fail over with all copied records, run 'brokerctl mirror failover {}' without --consistent.",
                     self.mirror
                 )));
-            } else if has_source && log.may_be_compacted_beyond(stable_end)
+            } else if has_source && (may_be_compacted || log.may_be_compacted_beyond(stable_end))
                 || may_be_evicted && stable_end <= log_start
             {
                 return restart(Offset::ZERO);
@@ -178,64 +178,6 @@ impl<H: MirrorHost> Attempt<H> {
         }
         Ok(None)
     }
-
-    /// The transactions that are open at the end of `kept`. Each is still open or continues in the suffix.
-    async fn open_transactions(&self, kept: Range<Offset>) -> Result<BTreeMap<i64, Offset>, ResyncError> {
-        let still_open =
-            self.log.producers().into_iter().filter(|producer| producer.transaction_start.is_some());
-        let mut suffix = Transactions::default();
-        self.observe(kept.end..self.log.offsets().log_end_offset, &mut suffix).await?;
-        let mut unresolved: BTreeSet<_> = still_open.map(|producer| producer.producer_id.0).collect();
-        unresolved.extend(suffix.0.keys());
-        unresolved.retain(|producer| suffix.0.get(producer).is_none_or(|seen| seen.may_continue));
-        let (mut open, mut end, mut step) = (BTreeMap::new(), kept.end, FIRST_STEP);
-        while !unresolved.is_empty() && kept.start < end {
-            let (start, mut window) =
-                (Offset(end.0.saturating_sub(step)).max(kept.start), Transactions::default());
-            self.observe(start..end, &mut window).await?;
-            unresolved.retain(|producer| {
-                let Some(seen) = window.0.get(producer) else { return true };
-                open.extend(seen.open_since.map(|first| (*producer, first.max(kept.start))));
-                seen.may_continue && !seen.has_marker
-            });
-            (end, step) = (start, step.saturating_mul(2));
-        }
-        Ok(open)
-    }
-
-    async fn observe(
-        &self,
-        mut offsets: Range<Offset>,
-        transactions: &mut Transactions,
-    ) -> Result<(), ResyncError> {
-        while let Some((batches, next)) = self.read(offsets.clone()).await? {
-            for batch in iter_batches(&batches) {
-                let batch = batch?;
-                if batch.is_transactional() {
-                    let may_continue = batch.is_control() || batch.base_sequence() != 0;
-                    let seen = transactions.0.entry(batch.producer_id());
-                    let seen = seen.or_insert(Seen { may_continue, has_marker: false, open_since: None });
-                    seen.has_marker |= batch.is_control();
-                    let first = seen.open_since.unwrap_or(Offset(batch.base_offset()));
-                    seen.open_since = (!batch.is_control()).then_some(first);
-                }
-            }
-            offsets.start = next;
-        }
-        Ok(())
-    }
-}
-
-/// The transactional producers of a range of the log.
-#[derive(Default)]
-struct Transactions(BTreeMap<i64, Seen>);
-
-struct Seen {
-    /// Whether the producer's first batch in the range may belong to a transaction that began earlier.
-    may_continue: bool,
-    has_marker: bool,
-    /// The producer's first offset after its last marker.
-    open_since: Option<Offset>,
 }
 
 async fn source_leader(
