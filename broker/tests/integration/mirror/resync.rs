@@ -1,6 +1,8 @@
 //! Tests of the truncation of committed records. The east accepts records that the west never gets, and then
 //! fails back.
 
+use std::os::unix::fs::FileExt;
+
 use super::commands::assert_has;
 use super::*;
 use crate::client::Client;
@@ -141,6 +143,38 @@ fn a_log_that_was_compacted_beyond_the_fork_is_saved_whole_and_copied_again() {
     await_copied(&east, &west, "t");
     assert_eq!(run(&east, "consume t"), "common\nkept\n");
     assert_eq!(saved(&east), ["kept 1 none", "east 2 none"]);
+}
+
+#[test]
+fn a_damaged_leader_is_repaired_before_its_followers_copy_it_again() {
+    let settings = ["offsets_topic_num_partitions=2", "low_space_bytes=1MiB", "log_cleaner_backoff_ms=50"];
+    let mut east = RunningCluster::start(3, &settings);
+    let configs = "--config cleanup.policy=compact --config max.compaction.lag.ms=1";
+    run(east.node(1), &format!("topic create t --partitions 1 --replication-factor 3 {configs}"));
+    brokerctl(east.node(1), "produce t -K :", "a:superseded\na:precious\n");
+    let segment = |node| east.data_dir(node).join("topics/t-0/00000000000000000000.log");
+    let position = |node, text: &str| {
+        fs::read(segment(node)).ok()?.windows(text.len()).position(|bytes| bytes == text.as_bytes())
+    };
+    wait_until(|| {
+        (1..=3).all(|id| position(id, "precious").is_some() && position(id, "superseded").is_none())
+    });
+    run(
+        east.node(1),
+        "topic alter t --set max.compaction.lag.ms=86400000 --set min.compaction.lag.ms=3600000",
+    );
+    brokerctl(east.node(1), "produce t -K :", "b:common\n");
+    let west = fork(east.node(1), &["t"]);
+    brokerctl(east.node(1), "produce t -K :", "c:east\n");
+    let leader = partition(east.node(1), "t")["leader"].as_u64().expect("an id") as usize;
+    let file = fs::OpenOptions::new().write(true).open(segment(leader)).expect("opened");
+    file.write_all_at(b"!", position(leader, "precious").expect("found") as u64).expect("written");
+
+    fail_back(east.node(1), &west);
+    wait_until(|| replicas(east.node(1), "t").1);
+    assert_eq!(saved(east.node(1)), ["east 3 none"]);
+    assert_eq!(east.terminate(leader), Some(0));
+    assert_eq!(run(east.node(leader % 3 + 1), "consume t"), "precious\ncommon\n");
 }
 
 #[test]

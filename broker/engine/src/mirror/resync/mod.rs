@@ -148,21 +148,22 @@ impl<H: MirrorHost> Attempt<H> {
             None if matches!(resync, Resync::ToSource(_))
                 && followers_may_have_tail(&self.host.image(), &self.log, self.leader_epoch) =>
             {
-                LeaderEvent::Saved(Truncation::at(self.log.offsets().log_end_offset, self.leader_epoch))
+                let truncation = Truncation::at(self.log.offsets().log_end_offset, self.leader_epoch);
+                self.check_intact(&truncation).await?;
+                LeaderEvent::Saved(truncation)
             }
             None => LeaderEvent::Resynced,
             Some(end) => {
                 let _permit = self.host.mirrors().resync.saving.acquire().await;
                 let plan = self.plan(resync, end).await?;
+                // First, because each attempt that saves the suffix adds another copy of it.
+                self.check_intact(&plan.truncation).await?;
                 if !self.log.config().planted.has(PlantedBug::SuffixNotSaved) {
                     self.save(&plan).await?;
                 }
                 LeaderEvent::Saved(plan.truncation)
             }
         };
-        if let LeaderEvent::Saved(truncation) = &event {
-            self.check_intact(truncation).await?;
-        }
         if version() != planned {
             return Err(ResyncError::Outdated);
         }
