@@ -27,6 +27,8 @@ const LOGGER: &str = "broker::mirror";
 /// The size of a long poll. It shrinks towards the minimum as other fetchers use up the shard's share.
 const POLL_BYTES_MAX: usize = 1 << 20;
 const POLL_BYTES_MIN: usize = 16 << 10;
+/// A long poll waits one tick per this many partitions, from half a tick to one and a half.
+const PARTITIONS_PER_POLL_TICK: usize = 4_000;
 /// Enough for 100 MB/s at a round trip of 300 ms.
 const FETCH_BYTES_MAX: usize = 32 << 20;
 /// All fetchers of a shard grow only within this fraction (1/n) of its budget.
@@ -188,7 +190,8 @@ impl<H: MirrorHost> Fetcher<H> {
             let mut reserved = self.reserve(self.fetch_bytes(&fetched));
             let has_errors = fetched.iter().any(|data| data.error != ErrorCode::NONE);
             let is_brief = reserved.bytes > POLL_BYTES_MAX || has_errors;
-            let max_wait = (if is_brief { tick / 50 } else { tick / 2 }).min(until_retry.unwrap_or(tick));
+            let max_wait = if is_brief { tick / 50 } else { self.poll_time(tick) };
+            let max_wait = until_retry.map_or(max_wait, |until_retry| max_wait.min(until_retry));
             let mut request = SourceFetch { max_bytes: reserved.bytes, max_wait, ..SourceFetch::default() };
             for (id, change) in std::mem::take(&mut self.changes) {
                 match change {
@@ -237,6 +240,12 @@ impl<H: MirrorHost> Fetcher<H> {
             self.entries.insert(id, entry);
             self.next_retry_ms = Some(MonotonicMs::default());
         }
+    }
+
+    /// The wait of a long poll. Each poll costs the source time per partition, but delays partitions that are added.
+    fn poll_time(&self, tick: Duration) -> Duration {
+        let partitions = self.active.clamp(PARTITIONS_PER_POLL_TICK / 2, PARTITIONS_PER_POLL_TICK * 3 / 2);
+        tick * partitions as u32 / PARTITIONS_PER_POLL_TICK as u32
     }
 
     /// The size of the next fetch: as large as memory and the rate allow while the previous response leaves a
