@@ -159,6 +159,9 @@ pub fn main() -> ExitCode {
                         return;
                     }
                     let report = run(seed, arguments.settings(seed, arguments.prints_full_trace()));
+                    if report.violation.is_some() && arguments.keep_going {
+                        eprintln!("simulate: seed {seed} has failed; continuing");
+                    }
                     let mut results = results.lock().expect("the lock is not poisoned");
                     results.0.add(&report);
                     if report.violation.is_some() || arguments.seed.is_some() {

@@ -32,7 +32,8 @@ const MIRROR: &str = "dr";
 const TOPICS: [&str; 2] = ["t0", "t1"];
 /// The values of `delete.retention.ms`.
 const SHORT_RETENTION_MS: u64 = 1_500;
-const LONG_RETENTION_MS: u64 = 600_000;
+/// Longer than any clock error, so that no tombstone expires.
+const LONG_RETENTION_MS: u64 = 100 * 24 * 3_600_000;
 /// The number of transactors.
 pub(crate) const TRANSACTORS: u32 = 2;
 
