@@ -18,11 +18,13 @@
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, HashMap};
+use std::pin::pin;
 use std::rc::Rc;
 use std::time::Duration;
 
 use coord::planted::{Planted, PlantedBug};
 use coord::transaction::Producer;
+use coord::types::BrokerId;
 use futures::FutureExt;
 use futures::future::join_all;
 use protocol::ErrorCode;
@@ -48,13 +50,18 @@ const VERSION: i16 = 5;
 const IMPLICIT_ADD_VERSION: i16 = 2;
 /// For how long a batch waits for an unavailable coordinator.
 const COORDINATOR_TIMEOUT_MS: i64 = 2_000;
-const RETRY_BACKOFF: Duration = Duration::from_millis(10);
+/// The first backoff, which doubles up to `CHECK_INTERVAL`.
+const RETRY_BACKOFF: Duration = Duration::from_millis(5);
+/// How often a waiting batch checks for a new coordinator or leader.
+const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The reason why a batch was not admitted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum AdmissionError {
     /// The coordinator is unavailable, or the transaction is ending. The client should retry.
     Retriable,
+    /// This broker has lost the partition's leadership while the coordinator was unavailable.
+    NotLeader,
     /// The partition is not part of an open transaction of the producer.
     NotInTransaction,
     /// The producer is unknown to the coordinator or has a different epoch, or the request is invalid or
@@ -190,17 +197,7 @@ async fn admit<H: TransactionHost>(
     transaction: TransactionKey,
     partitions: Vec<TopicIdPartition>,
 ) {
-    let deadline_ms = host.now_ms() + COORDINATOR_TIMEOUT_MS;
-    let verdict = loop {
-        let code = verify_with_coordinator(host, &transaction, &partitions).await;
-        let should_retry = is_coordinator_unavailable(code)
-            && host.now_ms() < deadline_ms
-            && partitions.iter().any(|partition| is_leader(&**host, *partition));
-        if !should_retry {
-            break verdict(code);
-        }
-        host.sleep(RETRY_BACKOFF).await;
-    };
+    let verdict = await_verdict(host, &transaction, &partitions).await;
     let producer = transaction.1;
     AppendQueue::run(host, move |host| {
         for partition in partitions {
@@ -217,18 +214,47 @@ async fn admit<H: TransactionHost>(
     });
 }
 
-pub(super) fn is_leader(host: &impl TransactionHost, partition: TopicIdPartition) -> bool {
-    host.image().partition(partition).is_some_and(|partition| partition.leader == host.broker_id())
+/// Asks the current coordinator until one is available, the timeout has passed, or this broker leads none of
+/// the partitions.
+async fn await_verdict<H: TransactionHost>(
+    host: &Rc<H>,
+    transaction: &TransactionKey,
+    partitions: &[TopicIdPartition],
+) -> Result<(), AdmissionError> {
+    let (deadline_ms, mut backoff) = (host.now_ms() + COORDINATOR_TIMEOUT_MS, RETRY_BACKOFF);
+    let current_coordinator = || coordinator_of(&**host, &transaction.0);
+    let check_waiting = || {
+        let is_leader = |id| host.image().partition(id).is_some_and(|state| state.leader == host.broker_id());
+        match partitions.iter().copied().any(is_leader) {
+            false => Err(AdmissionError::NotLeader),
+            true if host.now_ms() >= deadline_ms => Err(AdmissionError::Retriable),
+            true => Ok(()),
+        }
+    };
+    loop {
+        if let Some(coordinator) = current_coordinator() {
+            // A suspended or unreachable coordinator does not respond at all.
+            let mut response = pin!(verify_with_coordinator(host, coordinator, transaction, partitions));
+            loop {
+                match host.timeout(CHECK_INTERVAL, &mut response).await {
+                    Some(code) if !is_coordinator_unavailable(code) => return verdict(code),
+                    None if current_coordinator() == Some(coordinator) => check_waiting()?,
+                    _ => break,
+                }
+            }
+        }
+        check_waiting()?;
+        host.sleep(backoff).await;
+        backoff = (backoff * 2).min(CHECK_INTERVAL);
+    }
 }
 
 async fn verify_with_coordinator<H: TransactionHost>(
     host: &Rc<H>,
+    coordinator: BrokerId,
     (transactional_id, producer, version): &TransactionKey,
     partitions: &[TopicIdPartition],
 ) -> ErrorCode {
-    let Some(coordinator) = coordinator_of(&**host, transactional_id) else {
-        return ErrorCode::COORDINATOR_NOT_AVAILABLE;
-    };
     let image = host.image();
     let mut topics: BTreeMap<String, Vec<i32>> = BTreeMap::new();
     for partition in partitions {

@@ -80,10 +80,7 @@ fn append_one<H: TransactionHost>(
                 ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER,
                 format!("Producer {} sent sequence {sequence}, expected {lowest}.", producer.id),
             ),
-            // Only this error makes clients look up the new leader.
-            Err(AdmissionError::Retriable) if !admission::is_leader(&**host, append.id) => {
-                AppendFailure::new(ErrorCode::NOT_LEADER_OR_FOLLOWER)
-            }
+            Err(AdmissionError::NotLeader) => AppendFailure::new(ErrorCode::NOT_LEADER_OR_FOLLOWER),
             // All clients simply retry this error, unlike the coordinator's errors.
             Err(AdmissionError::Retriable) => AppendFailure::new(ErrorCode::NOT_ENOUGH_REPLICAS),
             Err(AdmissionError::NotInTransaction) => AppendFailure::new(not_in_transaction),

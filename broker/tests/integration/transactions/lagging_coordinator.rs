@@ -128,3 +128,20 @@ fn a_partition_joins_a_transaction_only_when_the_coordinator_knows_it() {
     assert_eq!(producer.end(coordinator_client, true), ErrorCode::NONE);
     wait_until(|| committed_values(leader_client, 0) == ["committed"]);
 }
+
+#[test]
+fn a_first_batch_gets_a_retriable_error_while_its_coordinator_is_suspended() {
+    let (cluster, coordinator) = start_coordinator(&Arc::default());
+    let mut producer = Producer::init(&mut Client::new(&coordinator), Protocol::New);
+    let leader = cluster.join(3, &[]);
+    let client = &mut Client::new(&leader);
+    create_topic_on(client, &[3]);
+    wait_until(|| producer.write(client, 0, "opens the link") == ErrorCode::NONE);
+    assert_eq!(producer.end(&mut Client::new(&coordinator), true), ErrorCode::NONE);
+
+    coordinator.signal("-STOP");
+    // The client would time out before the link does.
+    assert_eq!(producer.write(client, 0, "next"), ErrorCode::NOT_ENOUGH_REPLICAS);
+    coordinator.signal("-CONT");
+    wait_until(|| producer.write(client, 0, "next") == ErrorCode::NONE);
+}

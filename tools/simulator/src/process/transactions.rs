@@ -100,6 +100,7 @@ pub(super) fn serve(
 fn admission_error(reason: AdmissionError) -> ErrorCode {
     match reason {
         AdmissionError::Retriable => ErrorCode::COORDINATOR_LOAD_IN_PROGRESS,
+        AdmissionError::NotLeader => ErrorCode::NOT_COORDINATOR,
         AdmissionError::NotInTransaction => ErrorCode::TRANSACTION_ABORTABLE,
         AdmissionError::Rejected(code) => code,
     }

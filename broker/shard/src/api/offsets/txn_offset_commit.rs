@@ -121,6 +121,7 @@ fn verification_error(reason: AdmissionError, version: i16) -> ErrorCode {
     match reason {
         // Makes the producer retry without rediscovering the coordinator.
         AdmissionError::Retriable => ErrorCode::COORDINATOR_LOAD_IN_PROGRESS,
+        AdmissionError::NotLeader => ErrorCode::NOT_COORDINATOR,
         AdmissionError::NotInTransaction if version >= FIRST_VERSION_WITH_TRANSACTION_ABORTABLE => {
             ErrorCode::TRANSACTION_ABORTABLE
         }
