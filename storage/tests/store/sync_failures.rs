@@ -80,6 +80,46 @@ fn a_failed_sync_is_fatal_even_if_other_logs_report_a_full_disk() {
 }
 
 #[test]
+fn no_large_batch_is_acknowledged_after_data_whose_sync_has_failed() {
+    let mut acknowledged = 0;
+    for polls in 0..60 {
+        let (disk, specs) = (SimDisk::new(7), specs(40));
+        let settings = StoreConfig { large_batch_bytes: 4000, ..settings() };
+        let mut run = Run::open(&disk, settings, specs.clone()).unwrap();
+        let (log, large) = (run.log(&specs[0]), batch(BatchOptions::default(), 0, 1, 5000, NOW));
+        let mut expected = Vec::new();
+        // The segment is prepared for direct writes.
+        for _ in 0..20 {
+            expected.extend(stored(&large, run.append_durably(&log, &large).base_offset));
+        }
+        run.pool.run_until(run.store.flush()).unwrap();
+        for value in 0..5 {
+            expected.extend(append_one(&mut run, &specs[0], value));
+        }
+        // These logs keep the round running after the first one has failed.
+        specs[1..].iter().for_each(|spec| drop(append_one(&mut run, spec, 0)));
+        disk.set_latency(|_| Box::pin(storage::wake::yield_now()));
+        disk.fail_after(SimOp::Sync, 0);
+        let store = &run.store;
+        let mut flush = Box::pin(store.flush().fuse());
+        for _ in 0..polls {
+            let _ = flush.poll_unpin(&mut Context::from_waker(noop_waker_ref()));
+        }
+        if let Ok(outcome) = append(&log, &large) {
+            run.pool.run_until_stalled();
+            if store.durable(outcome.commit).now_or_never().is_some_and(|durable| durable.is_ok()) {
+                expected.extend(stored(&large, outcome.base_offset));
+                acknowledged += 1;
+            }
+        }
+        drop(flush);
+        drop((run, log));
+        assert!(content_after_crash(&disk, &specs[0]).starts_with(&expected), "after {polls} polls");
+    }
+    assert!((1..60).contains(&acknowledged), "the sync fails within the range of polls");
+}
+
+#[test]
 fn a_failed_sync_during_a_truncation_is_fatal() {
     let (disk, specs) = (SimDisk::new(4), specs(1));
     let mut run = Run::open(&disk, settings(), specs.clone()).unwrap();

@@ -69,16 +69,17 @@ impl<D: Disk> Drop for WaitingWriter<'_, D> {
 
 impl<D: Disk> LogInner<D> {
     /// Writes all batches of commits up to `up_to` to segment files and syncs them. The caller holds the
-    /// maintenance lock.
+    /// maintenance lock. Any error but a full disk fails the store.
     pub(crate) async fn flush(&self, up_to: u64) -> Result<(), StorageError> {
         let _write_guard = self.lock_writes().await;
         let mut unsynced = None;
-        let result = self.write_pending(up_to, async || self.roll().await, &mut unsynced).await;
+        let mut result = self.write_pending(up_to, async || self.roll().await, &mut unsynced).await;
         if let Some(file) = unsynced {
-            file.sync_data().await?;
+            result = file.sync_data().await.map_err(StorageError::from).and(result);
             add(&self.shared.counters.segment_syncs, 1);
         }
-        result
+        // Under the write lock: a large batch that follows unsynced data could not be recovered.
+        result.inspect_err(|error| self.shared.on_flush_error(error))
     }
 
     /// Takes the maintenance lock and flushes the whole log to synced segments. The caller must prevent
@@ -90,7 +91,7 @@ impl<D: Disk> LogInner<D> {
             shared.journal.durable(last_commit).await?;
             let lock = shared.lock_maintenance().await;
             shared.check_healthy()?;
-            self.flush(u64::MAX).await.inspect_err(|error| shared.on_flush_error(error))?;
+            self.flush(u64::MAX).await?;
             // A concurrent change of the log start may have added a commit.
             if self.state.borrow().last_commit <= shared.durable.get() {
                 return if shared.flags.closing.get() { Err(StorageError::Closing) } else { Ok(lock) };

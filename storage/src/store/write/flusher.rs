@@ -207,7 +207,7 @@ impl<D: Disk> LogInner<D> {
         }
         match self.flush(shared.durable.get()).await {
             Err(error) if error.is_out_of_space() => Ok(()),
-            flushed => flushed.inspect_err(|error| shared.on_flush_error(error)),
+            flushed => flushed,
         }
     }
 }
