@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use storage::{Offset, TopicIdPartition};
 
 use super::{PartitionStatus, Selection};
-use crate::metadata::mirror::{Cut, CutEnd, Mirror, PartitionState};
+use crate::metadata::mirror::{Cut, CutEnd, Mirror, PartitionState, ProblemKind};
 
 #[derive(Debug, Clone)]
 pub struct PendingCut {
@@ -29,6 +29,8 @@ pub enum Reach {
     NotCopying,
     #[error("the source has replaced, compacted or deleted records before they were copied")]
     Outdated,
+    #[error("a copy lacks records that were deleted during a drill")]
+    Trimmed,
 }
 
 impl PendingCut {
@@ -97,6 +99,11 @@ impl PendingCut {
             let is_replaced = partition.source_epoch_at(Offset(end.offset.0 - 1)) > Some(end.leader_epoch);
             if is_replaced || !self.can_return(status, end) {
                 return Reach::Outdated;
+            }
+            // A promotion must lose nothing, whereas a failover takes what there is.
+            let is_trimmed = status.problem.as_ref().is_some_and(|it| it.kind == ProblemKind::Trimmed);
+            if is_trimmed && self.copied_before.is_none() {
+                return Reach::Trimmed;
             }
         }
         if lag == 0 { Reach::Complete } else { Reach::Behind(lag) }

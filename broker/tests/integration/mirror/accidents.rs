@@ -201,6 +201,23 @@ fn a_topic_belongs_to_one_mirror_and_a_local_topic_to_none() {
 }
 
 #[test]
+fn records_that_a_drill_has_deleted_are_copied_again_before_a_promotion() {
+    let (east, west) = mirrored_pair();
+    run(&west, "mirror failover dr --keep-source --wait 45");
+    run(&west, "records delete t --before 2 --execute");
+    run(&west, "mirror failback dr --wait 45");
+    assert_has(&await_unhealthy(&west, "trimmed"), &["'brokerctl mirror resync dr'"]);
+    assert_has(&error_of(&west, "mirror promote dr"), &["would lose records of t"]);
+
+    run(&west, "mirror resync dr");
+    wait_until(|| try_brokerctl(&west, "consume t", "").is_ok_and(|text| text == numbers(1..=3)));
+    wait_until(|| try_brokerctl(&west, "cluster --check", "").is_ok());
+    run(&west, &format!("mirror promote dr --reverse-from {} --wait 45", west.kafka));
+    await_state(&east, "mirroring");
+    assert_eq!([&east, &west].map(|site| run(site, "consume t")), [numbers(1..=3), numbers(1..=3)]);
+}
+
+#[test]
 fn a_cluster_cannot_mirror_itself() {
     let site = Site::start(&[]);
     run(&site, "topic create t");

@@ -43,8 +43,10 @@ pub enum ProblemKind {
     Notice,
     /// Neither cluster accepts writes, or this one is fenced and copies nothing.
     NotWritable,
+    /// A copy lacks the source's oldest records, which were deleted here during a drill.
+    Trimmed,
 }
-wire_enum!(ProblemKind: 0 Source, 1 Append, 2 Diverged, 3 TopicSkipped, 4 SourceTopicGone, 5 BothWritable, 6 Sync, 7 Restored, 8 RecordsMissed, 9 Notice, 10 NotWritable);
+wire_enum!(ProblemKind: 0 Source, 1 Append, 2 Diverged, 3 TopicSkipped, 4 SourceTopicGone, 5 BothWritable, 6 Sync, 7 Restored, 8 RecordsMissed, 9 Notice, 10 NotWritable, 11 Trimmed);
 
 impl Problem {
     pub fn new(kind: ProblemKind, topic: &str, message: impl ToString) -> Problem {
@@ -53,10 +55,11 @@ impl Problem {
 }
 
 impl ProblemKind {
-    pub const ALL: [ProblemKind; 11] = [
+    pub const ALL: [ProblemKind; 12] = [
         Self::Source,
         Self::Append,
         Self::Diverged,
+        Self::Trimmed,
         Self::TopicSkipped,
         Self::SourceTopicGone,
         Self::BothWritable,
@@ -78,6 +81,7 @@ impl ProblemKind {
             ProblemKind::Source => "source",
             ProblemKind::Append => "append",
             ProblemKind::Diverged => "diverged",
+            ProblemKind::Trimmed => "trimmed",
             ProblemKind::TopicSkipped => "topic_skipped",
             ProblemKind::SourceTopicGone => "source_topic_gone",
             ProblemKind::BothWritable => "both_writable",

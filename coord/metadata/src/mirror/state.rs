@@ -109,8 +109,11 @@ pub struct MirrorPartition {
     pub caught_up_ms: Option<i64>,
     /// The offset from which a resync has replaced records, until no group offset exceeds it.
     pub replaced_from: Option<Offset>,
+    /// Whether the log was writable while the source stayed in use, as in a drill. The source may then have
+    /// records that were deleted here.
+    pub may_be_trimmed: bool,
 }
-wire_struct!(MirrorPartition: state, source_epochs, caught_up_ms, replaced_from);
+wire_struct!(MirrorPartition: state, source_epochs, caught_up_ms, replaced_from, may_be_trimmed);
 
 /// A leader epoch of the source, and the first offset that was copied from it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -203,6 +206,12 @@ wire_struct!(Fork: offset, source_end, aborted_transactions);
 impl Fork {
     /// For the partitions of a fenced topic, whose fork only the peer knows.
     pub const UNKNOWN: Fork = Fork { offset: Offset(-1), source_end: None, aborted_transactions: 0 };
+}
+
+impl From<PartitionState> for MirrorPartition {
+    fn from(state: PartitionState) -> Self {
+        MirrorPartition { state, ..Default::default() }
+    }
 }
 
 impl MirrorPartition {

@@ -8,7 +8,7 @@ use broker_engine::controller::commands::submit;
 use broker_engine::mirror::control;
 use broker_engine::replication::Host;
 use coord::metadata::decide::Decision;
-use coord::metadata::mirror::{PartitionState, Phase, Switch};
+use coord::metadata::mirror::{PartitionState, Phase, ProblemKind, Switch};
 use coord::metadata::{MetadataImage, MetadataRecord, PartitionImage};
 use coord::types::BrokerId;
 use protocol::messages::AlterMirrorRequest;
@@ -95,7 +95,8 @@ impl Pair {
             return Some(if has_switched { "failback" } else { "create" });
         };
         let is_diverged =
-            mirror.partitions().any(|(_, partition)| matches!(partition.state, PartitionState::Diverged(_)));
+            mirror.partitions().any(|(_, partition)| matches!(partition.state, PartitionState::Diverged(_)))
+                || mirror.problems.iter().any(|problem| problem.kind == ProblemKind::Trimmed);
         let may_switch = !standby.faults_ended && mirror.topics.len() == TOPICS.len();
         let choices: &[&'static str] = match mirror.status.phase {
             Phase::Stopping(_)

@@ -91,8 +91,9 @@ async fn prepare<H: MirrorHost>(
         generation: request.generation,
     };
     if matches!(&*request.action, "promote" | "failover") {
-        let is_left_behind =
-            |problem: &&Problem| matches!(problem.kind, ProblemKind::Sync | ProblemKind::TopicSkipped);
+        let is_left_behind = |problem: &&Problem| {
+            matches!(problem.kind, ProblemKind::Sync | ProblemKind::TopicSkipped | ProblemKind::Trimmed)
+        };
         found.warnings.extend(
             existing()?.problems.iter().filter(is_left_behind).map(|problem| problem.message.clone()),
         );

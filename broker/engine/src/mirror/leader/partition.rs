@@ -130,8 +130,18 @@ impl Partition {
     }
 
     pub(super) fn status(&self, host: &impl MirrorHost) -> Option<PartitionStatus> {
-        self.state(&host.image())?;
+        let may_be_trimmed = self.state(&host.image())?.1.may_be_trimmed;
         let offsets = host.store().partition(&self.id)?.offsets();
+        let is_trimmed = may_be_trimmed
+            && self.source_end.get().is_some()
+            && self.source_start.get() < offsets.log_start_offset;
+        let trimmed = is_trimmed.then(|| {
+            let message = format!(
+                "the source still has records that were deleted here during a drill; wait until it deletes them too, or copy the log again with 'brokerctl mirror resync {}'",
+                self.topic.mirror
+            );
+            self.problem(ProblemKind::Trimmed, message)
+        });
         let is_recent =
             |time_ms: &MonotonicMs| host.now_ms() - *time_ms < ticks_ms(host, MISSED_NOTICE_TICKS);
         let missed = self.missed_ms.get().filter(is_recent).map(|_| {
@@ -146,7 +156,7 @@ impl Partition {
             source_end: self.source_end.get(),
             verified_epoch: self.route.get().filter(|_| self.is_verified.get()).map(|(_, epoch)| epoch),
             gap_end: self.gap_end.get().unwrap_or(offsets.log_end_offset),
-            problem: self.problem.borrow().clone().or(missed),
+            problem: trimmed.or_else(|| self.problem.borrow().clone()).or(missed),
         })
     }
 }

@@ -40,14 +40,22 @@ impl<H: MirrorHost> Attempt<H> {
         let end = match resync {
             Resync::ToCut(offset) => offset,
             Resync::ToSource(limit) => {
-                self.find_common_end(limit.unwrap_or(log_end).min(log_end), source).await?
+                // A failback, which has a limit, does not copy a whole log again without an operator's decision.
+                let needs_start = limit.is_none() && self.partition.may_be_trimmed;
+                self.find_common_end(limit.unwrap_or(log_end).min(log_end), needs_start, source).await?
             }
         };
         Ok((end < log_end).then_some(end))
     }
 
-    /// The end of the last batch below `limit` up to which the source confirms the log, or 0.
-    async fn find_common_end(&self, limit: Offset, source: &dyn Source) -> Result<Offset, ResyncError> {
+    /// The end of the last batch below `limit` up to which the source confirms the log, or 0. With
+    /// `needs_start`, also 0 if the source has earlier records.
+    async fn find_common_end(
+        &self,
+        limit: Offset,
+        needs_start: bool,
+        source: &dyn Source,
+    ) -> Result<Offset, ResyncError> {
         if limit == Offset::ZERO {
             return Ok(limit);
         }
@@ -58,6 +66,9 @@ impl<H: MirrorHost> Attempt<H> {
         let (leader, current_leader_epoch) = source_leader(source, id).await?;
         let range = source.log_ranges(vec![id]).await?.pop().unwrap_or(Err(ErrorCode::UNKNOWN_SERVER_ERROR));
         let (range, log_start) = (range.map_err(rejected)?, self.log.exact_log_start_offset()?);
+        if needs_start && range.log_start_offset < log_start {
+            return Ok(Offset::ZERO);
+        }
         let (floor, mut limit) = (log_start.max(range.log_start_offset), limit.min(range.high_watermark));
         if log_start == self.log.offsets().log_end_offset && log_start == limit {
             // An empty log has nothing to confirm.

@@ -212,6 +212,12 @@ impl Edit<'_> {
                 gone.message
             ));
         }
+        if let Some(trimmed) = mirror.problems.iter().find(|problem| problem.kind == ProblemKind::Trimmed) {
+            return invalid(format!(
+                "The promotion would lose records of {}: {}.",
+                trimmed.topic, trimmed.message
+            ));
+        }
         let count = pluralize(mirror.topics.len(), "topic");
         self.effect(format!("The rest of {count} is copied, and then this cluster accepts producers."));
         self.set_status(MirrorStatus {
@@ -331,8 +337,14 @@ impl Edit<'_> {
                 }
             }
         }
+        let has_trimmed = mirror.problems.iter().any(|problem| problem.kind == ProblemKind::Trimmed);
         let count = self.set_states(&|id, topic, index| match &topic.partitions[index].state {
-            PartitionState::Diverged(reason) if ids.is_empty() || ids.contains(&id) => {
+            _ if !ids.is_empty() && !ids.contains(&id) => None,
+            // Only its leader knows whether it is one of them.
+            PartitionState::Copying if has_trimmed && topic.partitions[index].may_be_trimmed => {
+                Some(PartitionState::Resyncing(Resync::ToSource(None)))
+            }
+            PartitionState::Diverged(reason) => {
                 let limit = reason.starts_with(MISSED_COMPACTION).then_some(Offset::ZERO);
                 Some(PartitionState::Resyncing(Resync::ToSource(limit)))
             }
@@ -345,6 +357,9 @@ impl Edit<'_> {
         self.warn_of_taken_names(mirror.topics.keys().copied().collect());
         let count = pluralize(count, "partition");
         self.effect(format!("In {count}, records that the source lacks move to TOPIC.diverged."));
+        if has_trimmed {
+            self.effect("A trimmed partition moves there whole, and is copied again.");
+        }
         if mirror.cut.is_some() {
             self.warn("A consistent failover is unavailable until the mirror has caught up again.");
         }

@@ -104,7 +104,7 @@ impl<'a> Edit<'a> {
         topic: &TopicImage,
         source_topic_id: Uuid,
         role: &str,
-        state: &dyn Fn(usize) -> PartitionState,
+        partition: &dyn Fn(usize) -> MirrorPartition,
     ) -> Result<(), CoordError> {
         if let Some(other) = self.image.mirrors().of_topic(topic.id).filter(|other| other.name != self.name) {
             if !matches!(other.status.phase, Phase::Stopped(_)) {
@@ -119,7 +119,6 @@ impl<'a> Edit<'a> {
             self.records.push(MirrorChange::Topic(topic.id, None).record(&other.name));
         }
         self.set_role(topic.id, Some(role));
-        let partition = |index| MirrorPartition { state: state(index), ..Default::default() };
         let partitions = (0..topic.partitions.len()).map(partition).collect();
         let link = Arc::new(MirrorTopic { source_topic_id, partitions });
         if self.mirror().and_then(|mirror| mirror.topics.get(&topic.id)) != Some(&link) {
@@ -165,7 +164,7 @@ impl<'a> Edit<'a> {
         for link in links {
             if let Some(topic) = self.linked_topic(link.topic_id) {
                 self.link(topic, link.peer_topic_id, ROLE_FENCED, &|_| {
-                    PartitionState::Stopped(Fork::UNKNOWN)
+                    PartitionState::Stopped(Fork::UNKNOWN).into()
                 })?;
             }
         }
@@ -239,22 +238,30 @@ impl<'a> Edit<'a> {
             match partition_counts.get(&link.peer_topic_id) {
                 Some(partitions) if *partitions < topic.partitions.len() => {
                     return invalid(format!(
-                        "Topic {} has {} partitions here, but {partitions} in the other cluster. Add the missing ones there first.",
+                        "Topic {} has {} partitions here, but {partitions} in the other cluster. Delete it here if its records are not needed, so that it is copied again. Otherwise add the partitions there, which changes the partitions of keys.",
                         topic.name,
                         topic.partitions.len()
                     ));
                 }
                 Some(_) => {
                     let fork = |index: usize| link.fork_offsets.get(index).copied().flatten();
-                    let state = |index| PartitionState::Resyncing(Resync::ToSource(fork(index)));
-                    self.link(topic, link.peer_topic_id, ROLE_COPY, &state)?;
+                    // A drill does not make a copy more recent.
+                    let drilled = own.filter(|_| has_switched_last).and_then(|own| own.topics.get(&topic.id));
+                    let partition = |index| MirrorPartition {
+                        caught_up_ms: drilled.and_then(|topic| topic.partitions.get(index)?.caught_up_ms),
+                        may_be_trimmed: drilled.is_some(),
+                        ..PartitionState::Resyncing(Resync::ToSource(fork(index))).into()
+                    };
+                    self.link(topic, link.peer_topic_id, ROLE_COPY, &partition)?;
                     count += 1;
                 }
                 None => {
                     self.warn(format!("The other cluster no longer has topic {}; it is kept.", topic.name));
                     match topic.mirror_role() {
                         Some(ROLE_FENCED) if own.is_some_and(|own| own.topics.contains_key(&topic.id)) => {
-                            self.link(topic, link.peer_topic_id, ROLE_COPY, &|_| PartitionState::Copying)?
+                            self.link(topic, link.peer_topic_id, ROLE_COPY, &|_| {
+                                PartitionState::Copying.into()
+                            })?
                         }
                         _ => self.push(MirrorChange::Topic(topic.id, None)),
                     }

@@ -167,6 +167,7 @@ pub(super) fn on_saved(
         source_epochs: Vec::new(),
         caught_up_ms: times.into_iter().flatten().min().filter(|_| !truncation.restarts),
         replaced_from: partition.replaced_from.into_iter().chain(truncation.replaced_from).min(),
+        may_be_trimmed: partition.may_be_trimmed && !truncation.restarts,
     };
     // The state comes first, so that the leader never leads the new epoch with its old log.
     let mut records = vec![
