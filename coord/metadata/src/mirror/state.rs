@@ -200,12 +200,15 @@ pub struct Fork {
     /// The source's last known high watermark.
     pub source_end: Option<Offset>,
     pub aborted_transactions: u32,
+    /// Whether the source may have other records even below `offset`.
+    pub is_diverged: bool,
 }
-wire_struct!(Fork: offset, source_end, aborted_transactions);
+wire_struct!(Fork: offset, source_end, aborted_transactions, is_diverged);
 
 impl Fork {
     /// For the partitions of a fenced topic, whose fork only the peer knows.
-    pub const UNKNOWN: Fork = Fork { offset: Offset(-1), source_end: None, aborted_transactions: 0 };
+    pub const UNKNOWN: Fork =
+        Fork { offset: Offset(-1), source_end: None, aborted_transactions: 0, is_diverged: false };
 }
 
 impl From<PartitionState> for MirrorPartition {

@@ -98,6 +98,14 @@ async fn prepare<H: MirrorHost>(
             existing()?.problems.iter().filter(is_left_behind).map(|problem| problem.message.clone()),
         );
     }
+    if let Some(cut) =
+        own.and_then(Mirror::usable_cut).filter(|_| request.is_consistent && request.validate_only)
+    {
+        let age_s = (host.wall_clock_ms().0 - cut.time_ms).max(0) / 1000;
+        found
+            .effects
+            .push(format!("The cut is {age_s} s old. It does not advance while the source is idle."));
+    }
     Ok(match &*request.action {
         "create" if own.is_some() => {
             return Err(CoordError::DuplicateResource(format!("Mirror {name} already exists.")));

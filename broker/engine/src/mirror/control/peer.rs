@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use coord::metadata::decide::mirrors::Progress;
 use coord::metadata::mirror::{
-    CutEnd, Mirror, Phase, Problem, ProblemKind, SourceLocation, Switch, topics_text,
+    CutEnd, Mirror, PartitionState, Phase, Problem, ProblemKind, SourceLocation, Switch, topics_text,
 };
 use coord::mirror::Selection;
 use protocol::ErrorCode;
@@ -165,10 +165,19 @@ impl<H: MirrorHost> Driver<H> {
         }))
     }
 
-    /// Describes the topics of a source that cannot be fenced which have grown beyond the fork, or are selected
-    /// and have records but no copy.
+    /// Describes the topics of a source that cannot be fenced which have diverged, have grown beyond the fork, or
+    /// are selected and have records but no copy.
     async fn find_later_records(&self, mirror: &Mirror) -> Result<Option<String>, SourceError> {
         let selection = Selection::new(&self.status.definition).map_err(SourceError::Misconfigured)?;
+        let is_diverged =
+            |state: &PartitionState| matches!(state, PartitionState::Stopped(fork) if fork.is_diverged);
+        if let names @ [_, ..] = &mirror.topic_names(&self.host.image(), &is_diverged)[..] {
+            return Ok(Some(format!(
+                "The former source cannot be fenced, and had replaced records of {} before the failover, so it may have records that this cluster lacks at any offset. Stop its producers, copy what you need, and run 'brokerctl mirror delete {}'.",
+                topics_text(names),
+                self.name
+            )));
+        }
         let links: BTreeMap<_, _> = mirror.topics.values().map(|link| (link.source_topic_id, link)).collect();
         let mut topics = self.source.describe(None).await?.topics;
         topics.retain(|it| links.contains_key(&it.id) || selection.includes_topic(&it.name, it.is_internal));

@@ -287,6 +287,13 @@ impl Edit<'_> {
         });
         self.effect("Copying stops, and open transactions are aborted.");
         self.warn("Records that have not been copied stay in the source.");
+        let diverged = mirror.topic_names(self.image, &|state| matches!(state, PartitionState::Diverged(_)));
+        if !diverged.is_empty() {
+            self.warn(format!(
+                "The copies of {} have diverged, and lack all later changes.",
+                topics_text(&diverged)
+            ));
+        }
         if mirror.status.phase == Phase::Stopping(Switch::ConsistentFailover) {
             self.warn("This replaces the consistent failover in progress, so transactions may be torn.");
         }
