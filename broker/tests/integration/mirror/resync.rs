@@ -178,6 +178,33 @@ fn a_damaged_leader_is_repaired_before_its_followers_copy_it_again() {
 }
 
 #[test]
+fn a_resync_that_is_blocked_by_damage_saves_each_record_once() {
+    let mut east = Site::start(&[]);
+    run(&east, "topic create t");
+    let west = fork(&east, &["t"]);
+    let line = |number| format!("{number:03}{}\n", "v".repeat(20_000));
+    (0..6).for_each(|n| {
+        drop(brokerctl(&east, "produce t", &String::from_iter((n * 10..n * 10 + 10).map(line))))
+    });
+    assert_eq!(east.broker.take().expect("running").terminate(), Some(0));
+    let segment = east.data_dir().join("topics/t-0/00000000000000000000.log");
+    let file = fs::OpenOptions::new().write(true).open(segment).expect("opened");
+    file.write_all_at(b"!", 1_100_000).expect("written");
+    east.restart();
+
+    take_over(&east, &west);
+    run(&east, &format!("mirror failback dr --from {} --no-wait", west.kafka));
+    await_problem(&east, "diverged");
+    run(&east, "log repair t --execute");
+    await_copied(&east, &west, "t");
+    let offsets: Vec<u32> = saved(&east)
+        .iter()
+        .map(|it| it.split(' ').nth(1).expect("an offset").parse().expect("a number"))
+        .collect();
+    assert!(offsets.len() >= 50 && offsets.is_sorted_by(|a, b| a < b), "{offsets:?}");
+}
+
+#[test]
 fn a_log_stays_whole_while_another_topic_has_the_name_for_its_suffix() {
     let east = Site::start(&[]);
     run(&east, "topic create t");

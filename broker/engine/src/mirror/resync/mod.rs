@@ -47,6 +47,7 @@ pub(super) struct State {
     /// The reports for the next request, each with the state that it is meant for.
     reports: RefCell<BTreeMap<TopicIdPartition, (LeaderReport, PartitionState)>>,
     is_reporting: Cell<bool>,
+    checkpoints: RefCell<BTreeMap<TopicIdPartition, save::Checkpoint>>,
 }
 
 impl Default for State {
@@ -57,6 +58,7 @@ impl Default for State {
             expanding: Mutex::default(),
             reports: RefCell::default(),
             is_reporting: Cell::default(),
+            checkpoints: RefCell::default(),
         }
     }
 }
@@ -98,7 +100,10 @@ pub(super) fn run<H: MirrorHost>(
         let Some(attempt) = Attempt::new(host, mirror, id) else { return Ok(()) };
         let result = match attempt.partition.state {
             PartitionState::Resyncing(resync) => attempt.resync(resync, &*source).await,
-            PartitionState::Truncating(truncation) => attempt.truncate(truncation).await,
+            PartitionState::Truncating(truncation) => {
+                attempt.host.mirrors().resync.checkpoints.borrow_mut().remove(&id);
+                attempt.truncate(truncation).await
+            }
             _ => Ok(()),
         };
         let kind = match &result {
@@ -156,7 +161,6 @@ impl<H: MirrorHost> Attempt<H> {
             Some(end) => {
                 let _permit = self.host.mirrors().resync.saving.acquire().await;
                 let plan = self.plan(resync, end).await?;
-                // First, because each attempt that saves the suffix adds another copy of it.
                 self.check_intact(&plan.truncation).await?;
                 if !self.log.config().planted.has(PlantedBug::SuffixNotSaved) {
                     self.save(&plan).await?;

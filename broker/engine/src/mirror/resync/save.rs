@@ -16,7 +16,7 @@ use protocol::messages::fetch::AbortedTransaction;
 use protocol::records::{
     BatchBuilder, BatchError, BatchOptions, BatchView, RecordHeader, RecordIter, decompress, iter_batches,
 };
-use storage::{Offset, PartitionId, TopicIdPartition};
+use storage::{LeaderEpoch, Offset, PartitionId, TopicIdPartition};
 
 use super::plan::Plan;
 use super::reader::READ_BYTES;
@@ -29,11 +29,20 @@ const HEADERS: [&str; 4] =
 /// A copied batch was validated by its source, whose limit is unknown.
 const DECOMPRESSED_BYTES_MAX: usize = 1 << 30;
 
+/// How far a leader has saved a suffix, so that a retry does not save it again.
+pub(super) struct Checkpoint {
+    /// The leader epoch, the mirror's generation, and the start of the suffix.
+    attempt: (LeaderEpoch, i64, Offset),
+    target: TopicIdPartition,
+    next_offset: Offset,
+}
+
 /// One read of the log, and what decides which of its records are saved.
 struct Piece {
     batches: Bytes,
     partition: PartitionId,
-    log_start: Offset,
+    /// Earlier records are deleted, or saved already.
+    first_offset: Offset,
     /// The start of the suffix.
     end: Offset,
     /// See [`Plan::open`].
@@ -50,13 +59,26 @@ impl<H: MirrorHost> Attempt<H> {
     pub(super) async fn save(&self, plan: &Plan) -> Result<(), ResyncError> {
         let (log, log_start) = (&self.log, self.log.exact_log_start_offset()?);
         let end = if plan.truncation.restarts { log_start } else { plan.truncation.end };
-        let (mut from, log_end) =
-            (plan.open.values().copied().fold(end, Offset::min), log.offsets().log_end_offset);
+        let generation = self.host.image().mirrors().get(&self.mirror).map(|it| it.status.generation);
+        let attempt = (self.leader_epoch, generation.ok_or(ResyncError::Outdated)?, end);
+        let checkpoints = &self.host.mirrors().resync.checkpoints;
+        let (mut target, first_offset) = match checkpoints.borrow().get(&log.id()) {
+            Some(saved)
+                if saved.attempt == attempt && self.host.image().partition(saved.target).is_some() =>
+            {
+                (Some(saved.target), saved.next_offset.max(log_start))
+            }
+            _ => (None, log_start),
+        };
+        let (mut from, log_end) = (
+            plan.open.values().copied().fold(end, Offset::min).max(first_offset),
+            log.offsets().log_end_offset,
+        );
         let producers = log.producers().into_iter();
         let open: BTreeMap<_, _> = producers
             .filter_map(|producer| Some((producer.producer_id.0, producer.transaction_start?)))
             .collect();
-        let (mut target, mut charge) = (None, self.host.fetch_budget().charge());
+        let mut charge = self.host.fetch_budget().charge();
         charge.set(3 * READ_BYTES);
         while from < log_end {
             let unreadable = || ResyncError::Blocked(format!("the log returns no records at offset {from}"));
@@ -70,7 +92,7 @@ impl<H: MirrorHost> Attempt<H> {
             let piece = Piece {
                 batches,
                 partition: log.id().partition,
-                log_start,
+                first_offset,
                 end,
                 open_at_end: plan.open.clone(),
                 open: open.clone(),
@@ -79,12 +101,18 @@ impl<H: MirrorHost> Attempt<H> {
                     .min(log.config().segment_bytes as usize / 4)
                     .min(log.config().max_message_bytes as usize),
             };
-            for batch in self.convert(Arc::new(piece)).await? {
+            let converted = self.convert(Arc::new(piece)).await;
+            if converted.is_err() {
+                // Records the damage, so that it is repaired.
+                log.verify_segment(from, async |_| storage::wake::yield_now().await).await?;
+            }
+            for (batch, next_offset) in converted? {
                 let id = match target {
                     Some(id) => id,
                     None => *target.insert(self.create_target().await?),
                 };
                 self.append(id, batch).await?;
+                checkpoints.borrow_mut().insert(log.id(), Checkpoint { attempt, target: id, next_offset });
             }
             from = next;
         }
@@ -97,7 +125,7 @@ impl<H: MirrorHost> Attempt<H> {
     }
 
     /// Converts a piece with increasing limits on a decompressed batch, and charges the budget for each.
-    async fn convert(&self, piece: Arc<Piece>) -> Result<Vec<Bytes>, BatchError> {
+    async fn convert(&self, piece: Arc<Piece>) -> Result<Vec<(Bytes, Offset)>, BatchError> {
         let (mut limit, mut charge, mut guard) = (4 * READ_BYTES, self.host.fetch_budget().charge(), None);
         loop {
             charge.set(2 * limit);
@@ -171,11 +199,13 @@ impl Piece {
             .then_some(outcome)
     }
 
-    /// Builds the batches for `NAME.diverged`. They keep their codec, so that a large record still fits.
-    fn convert(&self, decompressed_bytes_max: usize) -> Result<Vec<Bytes>, BatchError> {
+    /// Builds the batches for `NAME.diverged`, each with the offset after its last original record. They keep
+    /// their codec, so that a large record still fits.
+    fn convert(&self, decompressed_bytes_max: usize) -> Result<Vec<(Bytes, Offset)>, BatchError> {
         let (mut aborted, partition) =
             (AbortedTransactions::new(Some(&self.aborted)), self.partition.to_string());
         let (mut converted, mut current) = (Vec::new(), None::<(_, BatchBuilder)>);
+        let mut next_offset = self.first_offset;
         for batch in iter_batches(&self.batches) {
             let batch = batch?;
             batch.check_crc()?;
@@ -187,15 +217,16 @@ impl Piece {
             let payload = decompress(&batch, decompressed_bytes_max)?;
             for record in RecordIter::new(&batch, &payload) {
                 let record = record?;
-                if record.offset < self.log_start.0 {
+                if record.offset < self.first_offset.0 {
                     continue;
                 }
                 let is_full = |(codec, builder): &mut (_, BatchBuilder)| {
                     *codec != compression || builder.uncompressed_size() + record.size > self.max_bytes
                 };
                 if let Some((_, full)) = current.take_if(is_full) {
-                    converted.push(full.build()?);
+                    converted.push((full.build()?, next_offset));
                 }
+                next_offset = Offset(record.offset + 1);
                 let new =
                     || (compression, BatchBuilder::new(BatchOptions { compression, ..Default::default() }));
                 let offset = record.offset.to_string();
@@ -211,7 +242,7 @@ impl Piece {
                 );
             }
         }
-        converted.extend(current.map(|(_, last)| last.build()).transpose()?);
+        converted.extend(current.map(|(_, last)| last.build()).transpose()?.map(|last| (last, next_offset)));
         Ok(converted)
     }
 }
