@@ -46,6 +46,17 @@ pub struct AclPlan {
     pub problems: Vec<Problem>,
 }
 
+impl AclPlan {
+    /// Adds a notice about `acls`, if there are any.
+    fn note<'a>(&mut self, acls: impl IntoIterator<Item = &'a AclBinding>, finding: &str, advice: &str) {
+        let mut acls = acls.into_iter();
+        if let Some(first) = acls.next() {
+            let text = format!("{finding} ({}, such as {}). {advice}.", acls.count() + 1, acls::text(first));
+            self.problems.push(Problem::new(ProblemKind::Notice, "", text));
+        }
+    }
+}
+
 /// Plans the ACLs of `mirror`, which is `None` before it is created.
 pub fn follow_acls(image: &MetadataImage, mirror: Option<&Mirror>, source: &AclSource) -> AclPlan {
     let mut plan = AclPlan::default();
@@ -75,17 +86,25 @@ pub fn follow_acls(image: &MetadataImage, mirror: Option<&Mirror>, source: &AclS
     let is_copy =
         |topic: &TopicImage| source.topics.contains(&*topic.name) || orphans.contains(&&*topic.name);
     let mut too_wide = acls_of_other_topics(image, &index, &is_copy);
-    too_wide.retain(|acl| acl.permission == Permission::Allow && !local.contains(acl) && desired.remove(acl));
+    too_wide.retain(|acl| acl.permission == Permission::Allow);
+    plan.note(
+        too_wide.intersection(&owned),
+        "Copied grants also apply to topics that were later created in this cluster",
+        "Add denials if that is not intended",
+    );
+    too_wide.retain(|acl| !local.contains(acl) && desired.remove(acl));
     desired.extend(acls::narrowed(&too_wide, &live));
-    if let Some(first) = too_wide.first() {
-        let text = format!(
-            "Grants that would also apply to this cluster's own topics ({}, such as {}) are copied only for the \
-             mirrored topics.",
-            too_wide.len(),
-            acls::text(first)
-        );
-        plan.problems.push(Problem::new(ProblemKind::Notice, "", text));
-    }
+    plan.note(
+        &too_wide,
+        "Grants would also apply to this cluster's own topics",
+        "They are copied only for the mirrored topics",
+    );
+    let is_unowned = |acl: &&AclBinding| !owned.contains(acl) && !shared.contains(acl);
+    plan.note(
+        desired.intersection(&local).filter(is_unowned).filter(|acl| acl.permission == Permission::Allow),
+        "This cluster already had some of the source's grants, so they stay if the source revokes them",
+        "Remove them here, and the mirror copies them",
+    );
     // The records that a resync has saved stay as protected as their topic.
     for topic in live.iter().filter_map(|name| image.topic(name)) {
         let saved = image.topic(&diverged_topic_name(topic));
@@ -148,15 +167,11 @@ pub fn follow_acls(image: &MetadataImage, mirror: Option<&Mirror>, source: &AclS
         );
         plan.problems.push(Problem::new(ProblemKind::Notice, "", text));
     }
-    if let Some(first) = wider.first() {
-        let text = format!(
-            "This cluster's own ACLs allow access to copies that the source's may not ({}, such as {}). The mirror \
-             does not remove them.",
-            wider.len(),
-            acls::text(first)
-        );
-        plan.problems.push(Problem::new(ProblemKind::Notice, "", text));
-    }
+    plan.note(
+        wider,
+        "This cluster's own ACLs allow access to copies that the source's may not",
+        "The mirror does not remove them",
+    );
 
     let is_claimed = |acl: &&AclBinding| {
         !local.contains(acl) || desired.contains(acl) && shared.contains(acl) && !owned.contains(acl)
@@ -299,6 +314,19 @@ mod tests {
         assert_eq!(follow(&mut image, "a", &[own, copied]).0, acls(&[own, copied]));
         assert_eq!(follow(&mut image, "a", &[]).0, acls(&[own, copied]));
         assert_eq!(follow(&mut image, "a", &[other]).0, acls(&[own, other]));
+    }
+
+    #[test]
+    fn a_grant_whose_revocation_would_not_follow_is_reported() {
+        let grant = "ALLOW READ t ann *";
+        let notices = |own: &[&str]| {
+            let (scope, enforcement) = (AccessScope::All, Enforcement::ClosedWithoutAcls);
+            let source =
+                AclSource { acls: acls(&[grant]), scope, enforcement, topics: ["t".to_owned()].into() };
+            follow_acls(&cluster(own), None, &source).problems
+        };
+        assert_eq!(notices(&[]), []);
+        assert!(notices(&[grant])[0].message.contains("stay if the source revokes them"));
     }
 
     #[test]

@@ -389,7 +389,9 @@ impl Edit<'_> {
                 ));
             }
         }
-        self.effect(format!("Mirror {name} is deleted. Its topics, ACLs and quotas stay."));
+        self.effect(format!(
+            "Mirror {name} is deleted. Its topics, ACLs and quotas stay, and no later mirror removes them."
+        ));
         self.push(MirrorChange::Remove);
         Ok(())
     }
