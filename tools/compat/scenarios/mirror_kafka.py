@@ -1,6 +1,6 @@
 """A broker mirrors Apache Kafka through a restore of Kafka, a recreated topic and a promotion under load.
 
-The mirror `move` copies the workload's topics. The mirrors `live` and `paused` each copy one small topic of their name, which loses records.
+The mirror `move` copies the workload's topics. The mirrors `live`, `paused` and `abandoned` each copy one small topic of their name, which loses records.
 """
 
 import json
@@ -36,7 +36,8 @@ from mirror_kafka_source import Kafka
 from patience import wait_until
 
 WAIT = ("--wait", str(TIMEOUT_SECONDS))
-SMALL_MIRRORS = ("live", "paused")
+RESYNCED_MIRRORS = ("live", "paused")
+SMALL_MIRRORS = (*RESYNCED_MIRRORS, "abandoned")
 
 
 def numbered(prefix: str, count: int) -> list[bytes]:
@@ -158,11 +159,12 @@ class Scenario:
         self.brokerctl("mirror", "pause", "paused")
         self.kafka.restore_snapshot()
         self.await_problem("live", "diverged")
-        for name in SMALL_MIRRORS:
+        for name in RESYNCED_MIRRORS:
             produce(source, name, numbered("other", 6))
         self.brokerctl("mirror", "resume", "paused")
+        self.fail_over_diverged()
 
-        for name in SMALL_MIRRORS:
+        for name in RESYNCED_MIRRORS:
             self.check_unhealthy(name, "diverged", f"brokerctl mirror resync {name}")
             self.report.check(self.describe(name)["topics"][0]["partitions"][0]["state"] == "diverged", f"{name}: the partition is diverged")
             self.report.check(read(target, name) == before[name], f"{name}: the copy keeps the lost records, and appends nothing to them")
@@ -179,6 +181,15 @@ class Scenario:
         self.report.check("retries its resync" not in self.broker.last_words(1000), "no resync reports a failed attempt")
         # `move` has lost nothing, so this also shows that the restarts have not made it diverge.
         self.await_healthy()
+
+    def fail_over_diverged(self) -> None:
+        """Kafka's log stays shorter than the copy, but has a record that the copy lacks."""
+        self.await_problem("abandoned", "diverged")
+        produce(self.kafka.bootstrap, "abandoned", [b"only in Kafka"])
+        self.brokerctl("mirror", "failover", "abandoned", *WAIT)
+        self.await_problem("abandoned", "both_writable", "had replaced records")
+        self.check_unhealthy("abandoned", "both_writable", "had replaced records of")
+        self.brokerctl("mirror", "delete", "abandoned")
 
     def recreated_topic(self) -> None:
         source, target = self.kafka.bootstrap, self.broker.bootstrap

@@ -247,7 +247,7 @@ impl<'a> Edit<'a> {
                     let fork = |index: usize| link.fork_offsets.get(index).copied().flatten();
                     // A drill does not make a copy more recent.
                     let drilled = own.filter(|_| has_switched_last).and_then(|own| own.topics.get(&topic.id));
-                    let partition = |index| MirrorPartition {
+                    let partition = |index: usize| MirrorPartition {
                         caught_up_ms: drilled.and_then(|topic| topic.partitions.get(index)?.caught_up_ms),
                         may_be_trimmed: drilled.is_some(),
                         ..PartitionState::Resyncing(Resync::ToSource(fork(index))).into()

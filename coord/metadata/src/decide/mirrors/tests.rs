@@ -2,12 +2,13 @@
 
 use coord_base::config::{ROLE_COPY, ROLE_FENCED};
 use coord_base::types::BrokerId;
+use storage::{PartitionId, TopicIdPartition};
 
 use super::*;
 use crate::PartitionImage;
 use crate::decide::FORMAT_VERSION;
 use crate::decide::testing::replay;
-use crate::mirror::{Definition, Phase, Switch};
+use crate::mirror::{Definition, Fork, MirrorPartition, Phase, Switch};
 
 const TOPIC: Uuid = Uuid::from_u128(7);
 const PEER_TOPIC: Uuid = Uuid::from_u128(8);
@@ -102,6 +103,22 @@ fn a_failback_needs_a_writable_peer_and_survives_a_delayed_fence() {
     east.fence(5).unwrap();
     assert_eq!(east.state(), (Phase::Mirroring, Some(ROLE_COPY)));
     assert!(east.alter(Command::Delete).is_err(), "the topic would stay read-only");
+}
+
+#[test]
+fn the_end_of_a_drill_keeps_the_age_of_the_copy() {
+    let (mut west, id) = (Cluster::new(), TopicIdPartition::new(TOPIC, PartitionId(0)));
+    let partition = |west: &Cluster| west.0.mirrors().get("dr").unwrap().partition(id).unwrap().clone();
+    west.fail_back(5, PeerSwitch::Stopped).unwrap();
+    assert!(!partition(&west).may_be_trimmed, "a former source's deletions were production's");
+    let stopped = MirrorPartition { caught_up_ms: Some(3), ..PartitionState::Stopped(Fork::UNKNOWN).into() };
+    let phase = Phase::Stopped(Switch::Failover);
+    let status = MirrorStatus { keeps_source: true, ..peer(9).status(Definition::selecting_all(), phase) };
+    let changes = [MirrorChange::Partition(id, stopped), MirrorChange::Status(Arc::new(status))];
+    replay(&mut west.0, &changes.map(|change| change.record("dr")));
+
+    west.fail_back(5, PeerSwitch::Stopped).unwrap();
+    assert_eq!((partition(&west).caught_up_ms, partition(&west).may_be_trimmed), (Some(3), true));
 }
 
 #[test]
