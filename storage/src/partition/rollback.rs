@@ -64,6 +64,17 @@ impl<D: Disk> PartitionLog<D> {
         state.manifest().map_or(state.clean_end, |manifest| manifest.clean_end.max(state.clean_end))
     }
 
+    /// Called after a follower that is catching up has appended a batch. If the leader's log has gaps, its
+    /// compaction may have used any record up to here, so only a local pass this far makes the extent known.
+    pub fn on_batch_caught_up(&self, lacks_records: bool) {
+        let mut state = self.inner.state.borrow_mut();
+        let has_copied_gaps = lacks_records || state.gaps_below > state.clean_end.max(state.log_start);
+        if state.config.cleanup_compact && has_copied_gaps {
+            let end = state.log_end;
+            state.allow_gaps_below(end);
+        }
+    }
+
     /// Whether the log belongs to a mirror, and compaction may have removed a record because of one at or
     /// after `offset`. Truncating there would lose that key.
     pub fn may_be_compacted_beyond(&self, offset: Offset) -> bool {

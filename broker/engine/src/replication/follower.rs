@@ -202,6 +202,9 @@ async fn handle_append<H: Host>(
                 if let Err(error) = append_one(host, hosted, batch).await {
                     return fail_replica(host, hosted, error);
                 }
+                if batch.next_offset() <= append.high_watermark.0 {
+                    hosted.log.on_batch_caught_up(coord::mirror::batches::lacks_records(batch));
+                }
                 host.on_replica_event(hosted, ReplicaEvent::Stored(batch.bytes()));
                 host.replicas().counters.bytes_in.add(batch.size() as u64);
             }
