@@ -585,6 +585,23 @@ fn a_log_that_is_truncated_within_a_gap_ends_with_a_batch() {
 }
 
 #[test]
+fn a_local_compaction_does_not_hide_how_far_the_leader_may_have_compacted() {
+    let mut run = Run::open(&SimDisk::new(1), small_store_config(0, 1), Vec::new()).unwrap();
+    let spec = PartitionSpec { config: Rc::new(crate::keyed::compacted()), ..replicated(0) };
+    let log = run.pool.run_until(run.store.create_partition(spec)).unwrap();
+    // Each batch fills a segment.
+    for base in [0, 2, 3, 4, 5] {
+        store_durably(&mut run, &log, &leader_batch(BatchOptions::default(), base, 0, 1, 9_000));
+        log.on_batch_caught_up(false);
+    }
+    assert!(log.advance_high_watermark(Offset(3)));
+    run.clean(NOW + 1).unwrap();
+    assert_eq!(log.clean_end(), Offset(3));
+    log.set_rollback_offset(Some(Offset::ZERO));
+    assert!(log.may_be_compacted_beyond(Offset(4)));
+}
+
+#[test]
 fn a_replica_that_begins_with_a_gap_notices_a_segment_that_is_lost_before_its_first_checkpoint() {
     let mut restored = 0;
     for operations in 1.. {
