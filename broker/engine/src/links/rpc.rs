@@ -10,6 +10,7 @@
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
 use broker_runtime as runtime;
@@ -20,7 +21,8 @@ use coord::types::BrokerId;
 use futures::future::LocalBoxFuture;
 use protocol::frame::{decode_response, encode_request};
 use protocol::{DecodeError, EncodeError, Message, Request};
-use tokio::sync::{Mutex, oneshot};
+use storage::MonotonicMs;
+use tokio::sync::{Mutex, OwnedMutexGuard, oneshot};
 
 use super::{DialHost, NodeLink};
 use crate::replication::Host;
@@ -61,7 +63,7 @@ pub fn decode_response_frame<'a, R: Message<'a>>(frame: &'a [u8], version: i16) 
 /// Sends a shard's requests of one purpose to other nodes, over one link per node.
 pub struct RpcClient<L = Link> {
     purpose: Purpose,
-    nodes: RefCell<BTreeMap<BrokerId, Rc<ConnectionSlot<L>>>>,
+    nodes: RefCell<BTreeMap<BrokerId, Arc<ConnectionSlot<L>>>>,
 }
 
 /// The connection to a node, if there is one. The lock is held while dialing.
@@ -69,8 +71,8 @@ type ConnectionSlot<L> = Mutex<Option<Rc<RpcConnection<L>>>>;
 
 struct RpcConnection<L> {
     link: Rc<L>,
-    /// Ordered, so that a broken link fails its requests in the same order in every simulation of a seed.
-    pending: RefCell<BTreeMap<u64, oneshot::Sender<Bytes>>>,
+    /// The send time and caller of each request, oldest first.
+    pending: RefCell<BTreeMap<u64, (MonotonicMs, oneshot::Sender<Bytes>)>>,
     next_correlation_id: Cell<u64>,
 }
 
@@ -79,7 +81,7 @@ impl<L: NodeLink> RpcClient<L> {
         RpcClient { purpose, nodes: RefCell::default() }
     }
 
-    /// Sends a request to `node` and returns the response. Opens a link if needed.
+    /// Sends a request to `node` and returns the response. Opens a link if needed. The future may be dropped.
     ///
     /// # Errors
     /// No response was received. The node may still have executed the request.
@@ -92,7 +94,7 @@ impl<L: NodeLink> RpcClient<L> {
         self.connect(shard, node).await?.call(&**shard, request).await
     }
 
-    /// Closes all links, except those that are still being dialed.
+    /// Closes all links. One that is still being dialed is closed once it is open.
     pub fn close(&self) {
         for slot in self.nodes.take().into_values() {
             if let Some(connection) = slot.try_lock().ok().and_then(|mut slot| slot.take()) {
@@ -106,17 +108,32 @@ impl<L: NodeLink> RpcClient<L> {
         shard: &Rc<impl DialHost<PeerLink = L>>,
         node: BrokerId,
     ) -> Result<Rc<RpcConnection<L>>, LinkError> {
-        let slot = Rc::clone(self.nodes.borrow_mut().entry(node).or_default());
-        let mut slot = slot.lock().await;
+        let slot = Arc::clone(self.nodes.borrow_mut().entry(node).or_default());
+        let mut slot = slot.lock_owned().await;
         if let Some(connection) = slot.as_ref().filter(|connection| !connection.link.is_closed()) {
             return Ok(Rc::clone(connection));
         }
-        let link = shard.dial(node, self.purpose).await?;
-        let connection =
-            Rc::new(RpcConnection { link, pending: RefCell::default(), next_correlation_id: Cell::new(0) });
-        *slot = Some(Rc::clone(&connection));
-        shard.spawn(Box::pin(receive_responses(Rc::clone(&connection))));
-        Ok(connection)
+        // A dial may take longer than any caller waits, so it has its own task.
+        let (host, purpose, (sender, dialed)) = (Rc::clone(shard), self.purpose, oneshot::channel());
+        shard.spawn(Box::pin(async move {
+            let connection = host.dial(node, purpose).await.map(|link| {
+                Rc::new(RpcConnection {
+                    link,
+                    pending: RefCell::default(),
+                    next_correlation_id: Cell::new(0),
+                })
+            });
+            if let Ok(connection) = &connection {
+                let is_client_closed = Arc::strong_count(OwnedMutexGuard::mutex(&slot)) == 1;
+                if is_client_closed {
+                    connection.link.close();
+                }
+                *slot = Some(Rc::clone(connection));
+                host.spawn(Box::pin(receive_responses(Rc::clone(connection))));
+            }
+            drop(sender.send(connection));
+        }));
+        dialed.await.map_err(|_| LinkError::Closed)?
     }
 }
 
@@ -126,7 +143,7 @@ async fn receive_responses(connection: Rc<RpcConnection<impl NodeLink>>) {
             break;
         }
         let (correlation_id, is_large) = (frame.get_u64(), frame.len() >= LARGE_RESPONSE_BYTES);
-        if let Some(waiter) = connection.pending.borrow_mut().remove(&correlation_id) {
+        if let Some((_, waiter)) = connection.pending.borrow_mut().remove(&correlation_id) {
             // The caller may have stopped waiting.
             let _ = waiter.send(frame);
         }
@@ -141,9 +158,16 @@ async fn receive_responses(connection: Rc<RpcConnection<impl NodeLink>>) {
 
 impl<L: NodeLink> RpcConnection<L> {
     async fn call(&self, host: &impl Host, request: Bytes) -> Result<Bytes, LinkError> {
+        let now_ms = host.now_ms();
+        // The caller of the oldest request may have stopped waiting.
+        let oldest_ms = self.pending.borrow().first_key_value().map_or(now_ms, |(_, (sent_ms, _))| *sent_ms);
+        if now_ms - oldest_ms > RESPONSE_TIMEOUT.as_millis() as i64 {
+            self.link.close();
+            return Err(LinkError::TimedOut);
+        }
         let correlation_id = self.next_correlation_id.replace(self.next_correlation_id.get() + 1);
         let (sender, response) = oneshot::channel();
-        self.pending.borrow_mut().insert(correlation_id, sender);
+        self.pending.borrow_mut().insert(correlation_id, (now_ms, sender));
         let mut header = BytesMut::with_capacity(REQUEST_HEADER_BYTES);
         header.put_u8(VERSION);
         header.put_u64(correlation_id);

@@ -11,7 +11,7 @@
 //! a batch that gets a retriable error during an abort, so the abort would block until its timeout.
 //!
 //! A confirmation is valid only for the transactional id, epoch and protocol version in the request. A queued
-//! batch that differs in any of these gets its own request.
+//! batch that differs in any of these gets its own request, unless the coordinator is unavailable.
 //!
 //! From transaction protocol version 2 on, batches that arrive in the same event loop iteration share one
 //! request per transaction, so the coordinator writes one record for all new partitions.
@@ -197,16 +197,18 @@ async fn admit<H: TransactionHost>(
     transaction: TransactionKey,
     partitions: Vec<TopicIdPartition>,
 ) {
-    let verdict = await_verdict(host, &transaction, &partitions).await;
+    let response = await_response(host, &transaction, &partitions).await;
     let producer = transaction.1;
     AppendQueue::run(host, move |host| {
         for partition in partitions {
             let pending = &host.transactions().admissions.pending;
             let pending = pending.borrow_mut().remove(&(partition, producer.id));
             let pending = pending.expect("only this job removes the entry");
-            let verdict = pending.verdict(verdict, host.replicas().planted());
+            let verdict = pending.verdict(response.and_then(verdict), host.replicas().planted());
             let mut jobs = pending.jobs.into_iter().peekable();
-            while let Some((_, job)) = jobs.next_if(|(batch, _)| batch.belongs_to(&transaction)) {
+            // Without a response all fail together, so that their waits do not add up.
+            let applies = |batch: &AdmissionRequest| response.is_err() || batch.belongs_to(&transaction);
+            while let Some((_, job)) = jobs.next_if(|(batch, _)| applies(batch)) {
                 job(host, verdict);
             }
             jobs.for_each(|(batch, job)| enqueue(host, batch, job));
@@ -216,11 +218,12 @@ async fn admit<H: TransactionHost>(
 
 /// Asks the current coordinator until one is available, the timeout has passed, or this broker leads none of
 /// the partitions.
-async fn await_verdict<H: TransactionHost>(
+async fn await_response<H: TransactionHost>(
     host: &Rc<H>,
     transaction: &TransactionKey,
     partitions: &[TopicIdPartition],
-) -> Result<(), AdmissionError> {
+) -> Result<ErrorCode, AdmissionError> {
+    host.transactions().coordinators.topic().ok_or(AdmissionError::Retriable)?;
     let (deadline_ms, mut backoff) = (host.now_ms() + COORDINATOR_TIMEOUT_MS, RETRY_BACKOFF);
     let current_coordinator = || coordinator_of(&**host, &transaction.0);
     let check_waiting = || {
@@ -237,7 +240,7 @@ async fn await_verdict<H: TransactionHost>(
             let mut response = pin!(verify_with_coordinator(host, coordinator, transaction, partitions));
             loop {
                 match host.timeout(CHECK_INTERVAL, &mut response).await {
-                    Some(code) if !is_coordinator_unavailable(code) => return verdict(code),
+                    Some(code) if !is_coordinator_unavailable(code) => return Ok(code),
                     None if current_coordinator() == Some(coordinator) => check_waiting()?,
                     _ => break,
                 }

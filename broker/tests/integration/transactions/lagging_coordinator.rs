@@ -2,6 +2,7 @@
 
 use std::io::{Read, Write};
 use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream};
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::thread;
 
@@ -17,12 +18,23 @@ use crate::harness::cluster::{RunningCluster, free_ports};
 use crate::harness::{RunningBroker, wait_until};
 use crate::heartbeats::{HELLO_BYTES, PURPOSE_OFFSET, forward};
 
-/// The purpose byte of the links that replicate metadata.
+/// The purpose bytes of the links that replicate metadata, and of those that carry admissions.
 const PURPOSE_QUORUM: u8 = 1;
+const PURPOSE_TRANSACTIONS: u8 = 4;
 
-/// Starts a TCP proxy to `target` and returns its address. Metadata traffic is held back while `gate` is
-/// locked.
-fn proxy(target: SocketAddr, gate: Arc<Mutex<()>>) -> SocketAddr {
+/// Counts the links of one purpose, and holds back their traffic while it is locked.
+struct Gate {
+    purpose: u8,
+    lock: Mutex<()>,
+    links: AtomicUsize,
+}
+
+fn gate(purpose: u8) -> Arc<Gate> {
+    Arc::new(Gate { purpose, lock: Mutex::default(), links: AtomicUsize::default() })
+}
+
+/// Starts a TCP proxy to `target` and returns its address.
+fn proxy(target: SocketAddr, gate: Arc<Gate>) -> SocketAddr {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("a free port");
     let address = listener.local_addr().expect("bound");
     thread::spawn(move || {
@@ -36,9 +48,11 @@ fn proxy(target: SocketAddr, gate: Arc<Mutex<()>>) -> SocketAddr {
                 }
                 let (from, to) = (node.try_clone().expect("cloned"), dialer.try_clone().expect("cloned"));
                 thread::spawn(move || forward(from, to, || {}));
+                let is_gated = hello[PURPOSE_OFFSET] == gate.purpose;
+                gate.links.fetch_add(usize::from(is_gated), Ordering::Relaxed);
                 forward(dialer, node, || {
-                    if hello[PURPOSE_OFFSET] == PURPOSE_QUORUM {
-                        drop(gate.lock());
+                    if is_gated {
+                        drop(gate.lock.lock());
                     }
                 });
             });
@@ -47,8 +61,8 @@ fn proxy(target: SocketAddr, gate: Arc<Mutex<()>>) -> SocketAddr {
     address
 }
 
-/// Starts a controller, and a broker whose metadata is held back while `gate` is locked.
-fn start_coordinator(gate: &Arc<Mutex<()>>) -> (RunningCluster, RunningBroker) {
+/// Starts a controller, and a broker behind `gate`.
+fn start_coordinator(gate: &Arc<Gate>) -> (RunningCluster, RunningBroker) {
     let cluster = RunningCluster::start_controllers(1, &["cores=0", "broker_session_timeout_ms=120000"]);
     let listen_address = SocketAddr::from((Ipv4Addr::LOCALHOST, free_ports(1)[0]));
     let advertised = proxy(listen_address, Arc::clone(gate));
@@ -74,12 +88,12 @@ fn create_topic_on(client: &mut Client, brokers: &[i32]) {
 #[test]
 fn a_first_batch_waits_for_the_coordinator_while_its_broker_is_the_leader() {
     for stops in [false, true] {
-        let gate = Arc::new(Mutex::new(()));
+        let gate = gate(PURPOSE_QUORUM);
         let (cluster, coordinator) = start_coordinator(&gate);
         let producer = Producer::init(&mut Client::new(&coordinator), Protocol::New);
         let (leader, follower) = (cluster.join(3, &[]), cluster.join(4, &[]));
         let client = &mut Client::new(&leader);
-        let lagging = gate.lock().expect("not poisoned");
+        let lagging = gate.lock.lock().expect("not poisoned");
         create_topic_on(client, &[3, 4]);
         // A batch that needs no coordinator shows that the leader is ready.
         let plain = Producer { id: -1, epoch: -1, ..producer.clone() }.frame(0, -1, "plain", false);
@@ -105,7 +119,7 @@ fn a_first_batch_waits_for_the_coordinator_while_its_broker_is_the_leader() {
 
 #[test]
 fn a_partition_joins_a_transaction_only_when_the_coordinator_knows_it() {
-    let gate = Arc::new(Mutex::new(()));
+    let gate = gate(PURPOSE_QUORUM);
     let (cluster, coordinator) = start_coordinator(&gate);
     let coordinator_client = &mut Client::new(&coordinator);
     // The internal topics are created while this is the only broker.
@@ -113,7 +127,7 @@ fn a_partition_joins_a_transaction_only_when_the_coordinator_knows_it() {
     let leader = cluster.join(3, &[]);
     let leader_client = &mut Client::new(&leader);
 
-    let lagging = gate.lock().expect("not poisoned");
+    let lagging = gate.lock.lock().expect("not poisoned");
     create_topic_on(leader_client, &[3]);
     assert_eq!(producer.write(leader_client, 0, "committed"), ErrorCode::NOT_ENOUGH_REPLICAS);
 
@@ -131,7 +145,7 @@ fn a_partition_joins_a_transaction_only_when_the_coordinator_knows_it() {
 
 #[test]
 fn a_first_batch_gets_a_retriable_error_while_its_coordinator_is_suspended() {
-    let (cluster, coordinator) = start_coordinator(&Arc::default());
+    let (cluster, coordinator) = start_coordinator(&gate(PURPOSE_QUORUM));
     let mut producer = Producer::init(&mut Client::new(&coordinator), Protocol::New);
     let leader = cluster.join(3, &[]);
     let client = &mut Client::new(&leader);
@@ -144,4 +158,23 @@ fn a_first_batch_gets_a_retriable_error_while_its_coordinator_is_suspended() {
     assert_eq!(producer.write(client, 0, "next"), ErrorCode::NOT_ENOUGH_REPLICAS);
     coordinator.signal("-CONT");
     wait_until(|| producer.write(client, 0, "next") == ErrorCode::NONE);
+}
+
+#[test]
+fn a_slow_dial_outlives_the_batches_that_wait_for_it() {
+    let gate = gate(PURPOSE_TRANSACTIONS);
+    let (cluster, coordinator) = start_coordinator(&gate);
+    let mut producer = Producer::init(&mut Client::new(&coordinator), Protocol::New);
+    let leader = cluster.join(3, &[]);
+    let client = &mut Client::new(&leader);
+    create_topic_on(client, &[3]);
+
+    let slow = gate.lock.lock().expect("not poisoned");
+    let other_epoch = Producer { epoch: producer.epoch + 1, ..producer.clone() };
+    client.send_raw(&[&producer, &other_epoch].map(|it| it.frame(0, 0, "first", true)).concat());
+    assert_eq!(producer.produce_result(client), ErrorCode::NOT_ENOUGH_REPLICAS);
+    drop(slow);
+    assert_eq!(other_epoch.produce_result(client), ErrorCode::NOT_ENOUGH_REPLICAS, "they fail together");
+    wait_until(|| producer.write(client, 0, "first") == ErrorCode::NONE);
+    assert_eq!(gate.links.load(Ordering::Relaxed), 1);
 }
