@@ -342,3 +342,31 @@ fn the_list_names_a_broker_that_hangs() {
         assert_eq!(json!([list["total"], list["missing_brokers"]]), expected);
     }
 }
+
+#[test]
+fn a_fenced_broker_stays_listed_only_for_the_topics_of_connected_librdkafka_clients() {
+    let mut cluster = RunningCluster::start(3, &[]);
+    brokerctl(cluster.node(1), "topic create t", "");
+    let connect = |cluster: &RunningCluster, name: &str| {
+        let mut client = Client::new(cluster.node(1));
+        let request = ApiVersionsRequest {
+            client_software_name: name.into(),
+            client_software_version: "2.16.0".into(),
+            ..Default::default()
+        };
+        assert_eq!(client.call(&request, 3, |response| response.error_code), 0);
+        client
+    };
+    let brokers = |client: &mut Client, topic: Option<&str>| {
+        let topic = topic
+            .map(|name| metadata::MetadataRequestTopic { name: Some(name.into()), ..Default::default() });
+        let request = MetadataRequest { topics: topic.map(|topic| vec![topic]), ..Default::default() };
+        client.call(&request, 12, |response| response.brokers.len())
+    };
+    let [mut librdkafka, mut java] = ["librdkafka", "apache-kafka-java"].map(|name| connect(&cluster, name));
+    cluster.kill(3);
+    wait_until(|| brokers(&mut java, Some("t")) == 2);
+    wait_until(|| brokers(&mut librdkafka, None) == 2);
+    assert_eq!(brokers(&mut librdkafka, Some("t")), 3);
+    wait_until(|| brokers(&mut connect(&cluster, "librdkafka"), Some("t")) == 2);
+}

@@ -84,6 +84,13 @@ pub struct ClientSoftware {
     pub version: String,
 }
 
+impl ClientSoftware {
+    /// Whether it is librdkafka or one of its bindings.
+    pub fn is_librdkafka(&self) -> bool {
+        self.name.contains("rdkafka") || self.name.starts_with("confluent-kafka")
+    }
+}
+
 /// The connection state that is visible to request handlers.
 #[derive(Debug)]
 pub struct Connection {

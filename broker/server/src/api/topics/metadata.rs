@@ -6,8 +6,10 @@
 use std::borrow::Cow;
 use std::collections::{HashMap, HashSet};
 use std::rc::Rc;
+use std::time::Duration;
 
 use broker_engine::controller::{self, connectivity};
+use broker_engine::metadata::departures::REDIRECT_PERIOD;
 use coord::metadata::decide::NewTopic;
 use coord::metadata::{MetadataImage, PartitionImage, TopicImage};
 use coord::names;
@@ -25,6 +27,7 @@ use uuid::Uuid;
 use crate::api::call::{Call, HandlerResult};
 use crate::audit::{self, Actor, Change, Outcome, Pending};
 use crate::net::DispatchOutcome;
+use crate::net::connection::ClientSoftware;
 use crate::shard::{Shard, lost_leaders};
 
 /// The value of an authorized operations field that was not requested.
@@ -239,8 +242,10 @@ impl<'a> ResponseBuilder<'a> {
             rack: rack.map(Cow::Borrowed),
             ..Default::default()
         };
-        let is_departing =
-            |id| call.shard.metadata.image.departures.is_departing(id, broker_runtime::clock::monotonic_ms());
+        let departures = &call.shard.metadata.image.departures;
+        let is_departing = |id| {
+            departures.is_fenced_within(id, self.departure_period(), broker_runtime::clock::monotonic_ms())
+        };
         let listed =
             image.brokers().filter(|broker| !broker.fenced || is_departing(broker.id)).filter_map(|broker| {
                 let endpoint = broker.endpoint(call.listener())?;
@@ -253,6 +258,18 @@ impl<'a> ResponseBuilder<'a> {
             brokers.push(entry(id, &address.host, address.port, config.broker_rack.as_deref()));
         }
         brokers
+    }
+
+    /// How long a fenced broker stays listed. The producers and consumers of librdkafka, which request specific
+    /// topics, keep those that were listed when they connected. Its admin clients do not.
+    fn departure_period(&self) -> Duration {
+        let has_topics = self.request.topics.as_ref().is_some_and(|topics| !topics.is_empty());
+        match self.call.connection.as_ref().filter(|_| has_topics) {
+            Some(connection) if connection.software.get().is_some_and(ClientSoftware::is_librdkafka) => {
+                REDIRECT_PERIOD + connection.activity().accepted_at.elapsed()
+            }
+            _ => REDIRECT_PERIOD,
+        }
     }
 
     fn may_describe(&self, topic: &str) -> bool {
