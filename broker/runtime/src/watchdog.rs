@@ -21,10 +21,10 @@ use futures::task::AtomicWaker;
 use crate::inbox::InboxSignal;
 use crate::interrupt::{self, ThreadInterrupter};
 
-/// The check interval while any shard makes progress or has work in flight.
+/// The check interval while any shard is busy.
 const TICK: Duration = Duration::from_millis(5);
-/// The check interval while all shards are idle.
-const IDLE_TICK: Duration = Duration::from_millis(50);
+/// The check interval while all shards are idle, or have ignored their wakeups for this long.
+const IDLE_TICKS: u32 = 10;
 /// The maximum backoff between wakeups of a stalled shard.
 const BACKOFF_TICKS_MAX: u32 = 40;
 
@@ -176,22 +176,25 @@ struct ShardMonitor {
     stalled_ticks: u32,
     backoff_ticks: u32,
     woken: bool,
+    /// Whether the shard needs the next check after one tick.
+    is_busy: bool,
 }
 
 impl ShardMonitor {
-    /// Checks the shard's progress, and returns whether to wake it.
-    fn tick(&mut self, signal: &ProgressSignal) -> bool {
+    /// Checks the shard's progress during the last `ticks`, and returns whether to wake it.
+    fn check(&mut self, signal: &ProgressSignal, ticks: u32) -> bool {
         let progress = signal.progress();
         let has_progressed = std::mem::replace(&mut self.progress, progress) != progress;
         if has_progressed || !signal.has_work() {
             if has_progressed && std::mem::take(&mut self.woken) {
                 signal.rescues.fetch_add(1, Ordering::Relaxed);
             }
-            *self = ShardMonitor { progress, ..ShardMonitor::default() };
+            *self = ShardMonitor { progress, is_busy: has_progressed, ..ShardMonitor::default() };
             return false;
         }
         self.woken = false;
-        self.stalled_ticks += 1;
+        self.is_busy = self.backoff_ticks < IDLE_TICKS;
+        self.stalled_ticks += ticks;
         if self.stalled_ticks <= self.backoff_ticks {
             return false;
         }
@@ -204,17 +207,16 @@ impl ShardMonitor {
 
 fn watch(signals: &[Arc<ProgressSignal>], stop: &AtomicBool) {
     let mut monitors: Vec<ShardMonitor> = signals.iter().map(|_| ShardMonitor::default()).collect();
+    let mut ticks = 1;
     while !stop.load(Ordering::Relaxed) {
-        let before: u64 = monitors.iter().map(|monitor| monitor.progress).sum();
         for (signal, monitor) in signals.iter().zip(&mut monitors) {
-            if monitor.tick(signal) {
+            if monitor.check(signal, ticks) {
                 signal.wakes.fetch_add(1, Ordering::Relaxed);
                 signal.wake();
             }
         }
-        let after: u64 = monitors.iter().map(|monitor| monitor.progress).sum();
-        let busy = before != after || signals.iter().any(|signal| signal.has_work());
-        std::thread::park_timeout(if busy { TICK } else { IDLE_TICK });
+        ticks = if monitors.iter().any(|monitor| monitor.is_busy) { 1 } else { IDLE_TICKS };
+        std::thread::park_timeout(TICK * ticks);
     }
 }
 
@@ -228,17 +230,33 @@ mod tests {
         let mut monitor = ShardMonitor::default();
         signal.record_progress();
         let work = signal.begin_work();
-        assert!(!monitor.tick(&signal), "the shard just made progress");
-        let woken: Vec<u32> = (0..30).filter(|_| monitor.tick(&signal)).collect();
+        assert!(!monitor.check(&signal, 1), "the shard just made progress");
+        let woken: Vec<u32> = (0..30).filter(|_| monitor.check(&signal, 1)).collect();
         assert_eq!(woken, [0, 2, 5, 10, 19]);
         signal.record_progress();
-        assert!(!monitor.tick(&signal));
-        assert!(monitor.tick(&signal), "progress resets the backoff");
+        assert!(!monitor.check(&signal, 1));
+        assert!(monitor.check(&signal, 1), "progress resets the backoff");
         drop(work);
-        assert!(!monitor.tick(&signal), "the shard has no work, which also resets the backoff");
+        assert!(!monitor.check(&signal, 1), "the shard has no work, which also resets the backoff");
         signal.inbox().raise();
-        assert!(monitor.tick(&signal), "an unread message counts as work");
+        assert!(monitor.check(&signal, 1), "an unread message counts as work");
         let signal = ProgressSignal::default();
-        assert!((0..100).all(|_| !monitor.tick(&signal)), "an idle shard is not woken");
+        assert!((0..100).all(|_| !monitor.check(&signal, 1)), "an idle shard is not woken");
+    }
+
+    #[test]
+    fn a_long_poll_is_checked_less_often_but_woken_as_often() {
+        let (signal, mut monitor) = (Arc::new(ProgressSignal::default()), ShardMonitor::default());
+        let _work = signal.begin_work();
+        let busy_ticks = (0..100).take_while(|_| {
+            monitor.check(&signal, 1);
+            monitor.is_busy
+        });
+        assert_eq!(busy_ticks.count(), 20);
+        let woken: Vec<u32> = (0..15).filter(|_| monitor.check(&signal, IDLE_TICKS)).collect();
+        assert_eq!((woken, monitor.is_busy), (vec![1, 5, 10], false));
+        signal.record_progress();
+        monitor.check(&signal, IDLE_TICKS);
+        assert!(monitor.is_busy);
     }
 }
