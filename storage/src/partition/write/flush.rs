@@ -75,8 +75,8 @@ impl<D: Disk> LogInner<D> {
         let mut unsynced = None;
         let mut result = self.write_pending(up_to, async || self.roll().await, &mut unsynced).await;
         if let Some(file) = unsynced {
-            result = file.sync_data().await.map_err(StorageError::from).and(result);
-            add(&self.shared.counters.segment_syncs, 1);
+            let synced = file.sync_data().await.inspect(|()| add(&self.shared.counters.segment_syncs, 1));
+            result = synced.map_err(StorageError::from).and(result);
         }
         // Under the write lock: a large batch that follows unsynced data could not be recovered.
         result.inspect_err(|error| self.shared.on_flush_error(error))
