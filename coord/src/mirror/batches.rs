@@ -87,11 +87,6 @@ pub fn is_reachable(end: Offset, offset: Offset) -> bool {
     offset.0 < i64::MAX / 2 && offset.0.saturating_sub(end.0) <= GAP_MAX
 }
 
-/// Whether compaction has removed records from the batch.
-pub fn lacks_records(batch: &BatchView<'_>) -> bool {
-    batch.record_count() <= batch.last_offset_delta()
-}
-
 #[cfg(test)]
 mod tests {
     use protocol::records::{BatchBuilder, BatchOptions, EndTxnMarker, end_txn_marker};

@@ -4,6 +4,8 @@
 //! Both therefore stop before the first transaction that was open at the rollback offset. A log does not know
 //! its past last stable offsets, so it samples them whenever that offset is set. Nothing here is persisted.
 
+use protocol::records::BatchView;
+
 use super::log::PartitionLog;
 use super::state::LogFields;
 use crate::Offset;
@@ -64,15 +66,9 @@ impl<D: Disk> PartitionLog<D> {
         state.manifest().map_or(state.clean_end, |manifest| manifest.clean_end.max(state.clean_end))
     }
 
-    /// Called after a follower that is catching up has appended a batch. If the leader's log has gaps, its
-    /// compaction may have used any record up to here, so only a local pass this far makes the extent known.
-    pub fn on_batch_caught_up(&self, lacks_records: bool) {
-        let mut state = self.inner.state.borrow_mut();
-        let has_copied_gaps = lacks_records || state.gaps_below > state.clean_end.max(state.log_start);
-        if state.config.cleanup_compact && has_copied_gaps {
-            let end = state.log_end;
-            state.allow_gaps_below(end);
-        }
+    /// Called after a follower that is catching up has appended a batch.
+    pub fn on_batch_caught_up(&self, batch: &BatchView<'_>) {
+        self.inner.state.borrow_mut().extend_copied_gaps(batch);
     }
 
     /// Whether the log belongs to a mirror, and compaction may have removed a record because of one at or

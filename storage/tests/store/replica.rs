@@ -586,19 +586,28 @@ fn a_log_that_is_truncated_within_a_gap_ends_with_a_batch() {
 
 #[test]
 fn a_local_compaction_does_not_hide_how_far_the_leader_may_have_compacted() {
-    let mut run = Run::open(&SimDisk::new(1), small_store_config(0, 1), Vec::new()).unwrap();
-    let spec = PartitionSpec { config: Rc::new(crate::keyed::compacted()), ..replicated(0) };
-    let log = run.pool.run_until(run.store.create_partition(spec)).unwrap();
-    // Each batch fills a segment.
-    for base in [0, 2, 3, 4, 5] {
-        store_durably(&mut run, &log, &leader_batch(BatchOptions::default(), base, 0, 1, 9_000));
-        log.on_batch_caught_up(false);
+    for crashes in [false, true] {
+        let disk = SimDisk::new(1);
+        let mut run = Run::open(&disk, small_store_config(0, 1), Vec::new()).unwrap();
+        let spec = PartitionSpec { config: Rc::new(crate::keyed::compacted()), ..replicated(0) };
+        let mut log = run.pool.run_until(run.store.create_partition(spec.clone())).unwrap();
+        // Each batch fills a segment.
+        for base in [0, 2, 3, 4, 5] {
+            let batch = leader_batch(BatchOptions::default(), base, 0, 1, 9_000);
+            store_durably(&mut run, &log, &batch);
+            log.on_batch_caught_up(&BatchView::parse(&batch).unwrap());
+        }
+        if crashes {
+            let disk = disk.crash(Survival::Nothing, 1);
+            run = Run::open(&disk, small_store_config(0, 1), vec![spec.clone()]).unwrap();
+            log = run.log(&spec);
+        }
+        assert!(log.advance_high_watermark(Offset(3)));
+        run.clean(NOW + 1).unwrap();
+        assert_eq!(log.clean_end(), Offset(3));
+        log.set_rollback_offset(Some(Offset::ZERO));
+        assert!(log.may_be_compacted_beyond(Offset(4)), "crashes: {crashes}");
     }
-    assert!(log.advance_high_watermark(Offset(3)));
-    run.clean(NOW + 1).unwrap();
-    assert_eq!(log.clean_end(), Offset(3));
-    log.set_rollback_offset(Some(Offset::ZERO));
-    assert!(log.may_be_compacted_beyond(Offset(4)));
 }
 
 #[test]

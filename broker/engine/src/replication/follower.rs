@@ -203,7 +203,7 @@ async fn handle_append<H: Host>(
                     return fail_replica(host, hosted, error);
                 }
                 if batch.next_offset() <= append.high_watermark.0 {
-                    hosted.log.on_batch_caught_up(coord::mirror::batches::lacks_records(batch));
+                    hosted.log.on_batch_caught_up(batch);
                 }
                 host.on_replica_event(hosted, ReplicaEvent::Stored(batch.bytes()));
                 host.replicas().counters.bytes_in.add(batch.size() as u64);

@@ -150,6 +150,11 @@ impl<'a> BatchView<'a> {
         self.record_count() == 0 && !self.has_producer_id()
     }
 
+    /// Whether it has fewer records than offsets, as after compaction.
+    pub fn lacks_records(&self) -> bool {
+        self.record_count() <= self.last_offset_delta()
+    }
+
     /// Producer id, -1 for none.
     pub fn producer_id(&self) -> i64 {
         self.header.producer_id.get()

@@ -5,6 +5,7 @@ use crate::partition::repair::damage::Damage;
 use crate::partition::repair::rewrite::RepairOutcome;
 use crate::partition::segment::SegmentMeta;
 use crate::types::Offset;
+use protocol::records::BatchView;
 use std::ops::Range;
 
 impl LogState {
@@ -50,6 +51,18 @@ impl LogState {
     /// Permits gaps in the offsets below `below`.
     pub(crate) fn allow_gaps_below(&mut self, below: Offset) {
         self.log.gaps_below = self.log.gaps_below.max(below);
+    }
+
+    /// Called for the last batch, if it may come from a compacted replica. That replica's compaction may have used
+    /// any record up to here, so only a local pass this far makes its extent known. Recovery assumes this of
+    /// every batch after the checkpoint.
+    pub(crate) fn extend_copied_gaps(&mut self, batch: &BatchView<'_>) {
+        let log = &self.log;
+        if log.config.cleanup_compact
+            && (batch.lacks_records() || log.gaps_below > log.clean_end.max(log.log_start))
+        {
+            self.allow_gaps_below(log.log_end);
+        }
     }
 
     /// Prepares the replacement of a damaged segment that ends at `end`. The resulting state is valid for

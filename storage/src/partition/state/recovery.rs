@@ -107,6 +107,7 @@ impl LogState {
         log.written_end = Offset(batch.last_offset()).next();
         log.log_end = log.written_end;
         log.check_invariants();
+        self.extend_copied_gaps(batch);
     }
 
     /// Marks everything recovered from the segments as durable.

@@ -582,6 +582,7 @@ impl<'a, D: Disk> Replay<'a, D> {
             producer: ProducerBatch::from_batch(&batch),
         };
         state.on_appended(&appended);
+        state.extend_copied_gaps(&batch);
         state.advance_durable_end(appended.tail.end_offset());
         self.shared.mark_dirty(log.index, &mut state, CommitSeq(self.sequence));
         self.report.replayed_batches += 1;
