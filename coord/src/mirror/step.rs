@@ -87,10 +87,10 @@ impl StepReport {
 
     pub fn merge(mut self, mut other: StepReport) -> Self {
         self.error = self.error.or(other.error);
-        if self.logs.is_empty() && self.groups.is_empty() {
-            // Saves an insertion per log.
+        // Inserts the smaller report into the larger one.
+        if self.logs.len() < other.logs.len() {
             std::mem::swap(&mut self.logs, &mut other.logs);
-            self.groups.extend(other.groups.extract_if(.., |id, _| self.logs.contains_key(id)));
+            std::mem::swap(&mut self.groups, &mut other.groups);
         }
         for (id, position) in other.logs {
             if self.logs.get(&id).is_none_or(|known| known.leader_epoch < position.leader_epoch) {

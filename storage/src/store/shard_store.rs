@@ -398,6 +398,11 @@ impl<D: Disk> ShardStore<D> {
         ids
     }
 
+    /// All logs, including those that are being deleted, in an arbitrary but reproducible order.
+    pub fn logs(&self) -> Vec<PartitionLog<D>> {
+        self.shared.logs.borrow().iter().flatten().map(|log| PartitionLog { inner: Rc::clone(log) }).collect()
+    }
+
     /// Applies a new config to all logs of a topic.
     pub fn update_config(&self, topic_id: Uuid, config: &Rc<LogConfig>) {
         self.shared.notify_tiering(config);

@@ -48,10 +48,8 @@ pub(in crate::mirror) fn coordinator_position(leader_epoch: LeaderEpoch) -> LogP
 
 /// The logs that this shard leads, except those whose high watermark may be behind an earlier leader's.
 fn led_logs<H: MirrorHost>(host: &H) -> impl Iterator<Item = (PartitionLog<H::Disk>, LeaderEpoch)> {
-    host.store().partitions().into_iter().filter_map(|id| {
-        let log = host.store().partition(&id)?;
-        established_leadership(host, &log).map(|leadership| (log, leadership.epoch))
-    })
+    let logs = host.store().logs().into_iter();
+    logs.filter_map(|log| established_leadership(host, &log).map(|leadership| (log, leadership.epoch)))
 }
 
 pub(in crate::mirror) fn prepare<H: MirrorHost>(host: &H, token: u64) -> StepReport {
@@ -99,16 +97,14 @@ pub(in crate::mirror) fn cut_groups<H: MirrorHost>(
 
 pub(in crate::mirror) fn cut_data<H: MirrorHost>(host: &H, token: u64) -> Option<StepReport> {
     let mut round = round(host, token)?;
-    for (log, leader_epoch) in led_logs(host).filter(|(log, _)| !is_internal(log.topic())) {
+    let ends = led_logs(host).filter(|(log, _)| !is_internal(log.topic())).map(|(log, leader_epoch)| {
         let offsets = log.offsets();
         let is_final = log.config().access == WriteAccess::Fenced
             && offsets.last_stable_offset == offsets.log_end_offset
             || log.config().planted.has(PlantedBug::PromotedBeforeFinalCut);
-        round
-            .captured
-            .logs
-            .insert(log.id(), LogPosition { leader_epoch, offset: offsets.high_watermark, is_final });
-    }
+        (log.id(), LogPosition { leader_epoch, offset: offsets.high_watermark, is_final })
+    });
+    round.captured.logs.append(&mut ends.collect());
     Some(StepReport::default())
 }
 
