@@ -51,7 +51,7 @@ impl<'a> Clusters<'a> {
     /// Checks that a batch continues a log that the source has had, or that local writes are allowed. Returns
     /// whether it is a copy.
     pub(super) fn check_batch(self, committed: &CommittedBatch) -> Result<bool, Violation> {
-        let CommittedBatch { id, ref batch, ref previous, ref state } = *committed;
+        let CommittedBatch { id, ref batch, ref previous, ref state, caught_up_ms } = *committed;
         let (view, span, source) = (batch.view(), batch.span, self.other_history(id));
         let is_compacted = self.own.history(id).is_some_and(|history| history.compaction.is_some());
         let source_start = source.map_or(Offset::ZERO, |source| source.requested_log_start);
@@ -93,6 +93,10 @@ impl<'a> Clusters<'a> {
         ensure(!is_open, id, || format!("the copy {span:?} is committed after the partition has stopped"))?;
         let continues = logs.iter().any(|log| previous.is_none_or(|previous| !conflicts(previous, log)));
         ensure(continues, id, || format!("{span:?} is copied after records that the source has replaced"))?;
+        let is_first = committed.previous.is_none() && *state == Some(PartitionState::Copying);
+        ensure(!is_compacted || !is_first || caught_up_ms.is_some(), id, || {
+            format!("{span:?} is copied, but a later leader would not know the age of the copy")
+        })?;
         Ok(true)
     }
 

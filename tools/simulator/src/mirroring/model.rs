@@ -65,6 +65,7 @@ pub(super) struct CommittedBatch {
     pub previous: Option<StoredBatch>,
     /// `None` unless the topic is a copy.
     pub state: Option<PartitionState>,
+    pub caught_up_ms: Option<i64>,
 }
 
 impl MirrorModel {
@@ -342,6 +343,7 @@ impl Oracle {
                     batch: history.committed[index].clone(),
                     previous: earlier.find(|batch| batch.view().record_count() > 0).cloned(),
                     state: state.map(|partition| partition.state.clone()),
+                    caught_up_ms: state.and_then(|partition| partition.caught_up_ms),
                 }))
             };
             let observations: Vec<_> = (first..history.committed.len()).map(observe).collect();
