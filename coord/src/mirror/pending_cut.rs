@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use storage::{Offset, TopicIdPartition};
 
 use super::{PartitionStatus, Selection};
-use crate::metadata::mirror::{Cut, CutEnd, Mirror, PartitionState, ProblemKind};
+use crate::metadata::mirror::{Cut, CutEnd, Mirror, PartitionState};
 
 #[derive(Debug, Clone)]
 pub struct PendingCut {
@@ -101,8 +101,7 @@ impl PendingCut {
                 return Reach::Outdated;
             }
             // A promotion must lose nothing, whereas a failover takes what there is.
-            let is_trimmed = status.problem.as_ref().is_some_and(|it| it.kind == ProblemKind::Trimmed);
-            if is_trimmed && self.copied_before.is_none() {
+            if status.is_trimmed && self.copied_before.is_none() {
                 return Reach::Trimmed;
             }
         }
@@ -174,6 +173,7 @@ mod tests {
             source_end: None,
             verified_epoch: Some(LeaderEpoch(verified_epoch)),
             gap_end: Offset(gap_end),
+            is_trimmed: false,
             problem: None,
         }]
     }

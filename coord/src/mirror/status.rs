@@ -16,9 +16,11 @@ pub struct PartitionStatus {
     pub verified_epoch: Option<LeaderEpoch>,
     /// From here on, the source had neither compacted nor deleted a record before it was copied.
     pub gap_end: Offset,
+    /// Whether the source still has records that were deleted here during a drill.
+    pub is_trimmed: bool,
     pub problem: Option<Problem>,
 }
-wire_struct!(PartitionStatus: id, log_start_offset, high_watermark, source_end, verified_epoch, gap_end, problem);
+wire_struct!(PartitionStatus: id, log_start_offset, high_watermark, source_end, verified_epoch, gap_end, is_trimmed, problem);
 
 impl PartitionStatus {
     /// Searches a list that is ordered by id.

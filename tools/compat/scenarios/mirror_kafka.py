@@ -37,7 +37,7 @@ from patience import wait_until
 
 WAIT = ("--wait", str(TIMEOUT_SECONDS))
 RESYNCED_MIRRORS = ("live", "paused")
-SMALL_MIRRORS = (*RESYNCED_MIRRORS, "abandoned")
+SMALL_MIRRORS = (*RESYNCED_MIRRORS, "abandoned", "early")
 
 
 def numbered(prefix: str, count: int) -> list[bytes]:
@@ -157,6 +157,7 @@ class Scenario:
         self.await_healthy()
         before = {name: read(target, name) for name in SMALL_MIRRORS}
         self.brokerctl("mirror", "pause", "paused")
+        self.brokerctl("mirror", "failover", "early", *WAIT)
         self.kafka.restore_snapshot()
         self.await_problem("live", "diverged")
         for name in RESYNCED_MIRRORS:
@@ -183,13 +184,14 @@ class Scenario:
         self.await_healthy()
 
     def fail_over_diverged(self) -> None:
-        """Kafka's log stays shorter than the copy, but has a record that the copy lacks."""
+        """Kafka's log stays shorter than the copy, but has a record that the copy lacks. `early` has failed over before the loss."""
         self.await_problem("abandoned", "diverged")
         produce(self.kafka.bootstrap, "abandoned", [b"only in Kafka"])
         self.brokerctl("mirror", "failover", "abandoned", *WAIT)
-        self.await_problem("abandoned", "both_writable", "had replaced records")
-        self.check_unhealthy("abandoned", "both_writable", "had replaced records of")
-        self.brokerctl("mirror", "delete", "abandoned")
+        for name in ("abandoned", "early"):
+            self.await_problem(name, "both_writable", "lost or replaced records")
+            self.check_unhealthy(name, "both_writable", f"lost or replaced records of topic {name}")
+            self.brokerctl("mirror", "delete", name)
 
     def recreated_topic(self) -> None:
         source, target = self.kafka.bootstrap, self.broker.bootstrap

@@ -204,6 +204,6 @@ pub struct PeerTopic {
     /// Its id in the cluster that the source has mirrored.
     pub source_topic_id: Uuid,
     pub is_writable: bool,
-    /// By partition.
-    pub fork_offsets: Vec<Option<Offset>>,
+    /// Each partition's offsets at its fork.
+    pub forks: Vec<Option<std::ops::Range<Offset>>>,
 }

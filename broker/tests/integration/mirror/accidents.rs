@@ -4,6 +4,7 @@
 use super::commands::{assert_has, mirrored_pair};
 use super::*;
 use crate::harness::brokerctl::{json, numbers};
+use crate::tiering::Bucket;
 
 /// Waits for a problem of the mirror, and asserts that it fails the health check.
 #[track_caller]
@@ -208,13 +209,55 @@ fn records_that_a_drill_has_deleted_are_copied_again_before_a_promotion() {
     run(&west, "mirror failback dr --wait 45");
     assert_has(&await_unhealthy(&west, "trimmed"), &["'brokerctl mirror resync dr'"]);
     assert_has(&error_of(&west, "mirror promote dr"), &["would lose records of t"]);
+    run(&west, "mirror pause dr");
+    assert_has(&error_of(&west, "cluster --check"), &["during a drill"]);
+    run(&west, "mirror resume dr");
 
-    run(&west, "mirror resync dr");
+    assert!(!run(&west, "mirror resync dr --wait 45").contains("during a drill"));
     wait_until(|| try_brokerctl(&west, "consume t", "").is_ok_and(|text| text == numbers(1..=3)));
     wait_until(|| try_brokerctl(&west, "cluster --check", "").is_ok());
     run(&west, &format!("mirror promote dr --reverse-from {} --wait 45", west.kafka));
     await_state(&east, "mirroring");
     assert_eq!([&east, &west].map(|site| run(site, "consume t")), [numbers(1..=3), numbers(1..=3)]);
+}
+
+#[test]
+fn a_failback_keeps_the_records_that_the_other_cluster_lacked_when_it_took_over() {
+    let (east, west) = mirrored_pair();
+    run(&west, "mirror failover dr --keep-source --wait 45");
+    run(&west, "records delete t --before 1 --execute");
+    run(&west, "mirror failback dr --wait 45");
+    await_problem(&west, "trimmed");
+    assert_has(&run(&west, "mirror failover dr --wait 45"), &["The source keeps them"]);
+    await_state(&east, "fenced");
+    let fail_back_ms = now_ms();
+    run(&east, &format!("mirror failback dr --from {} --wait 45", west.kafka));
+    assert_has(&await_problem(&east, "notice"), &["kept here"]);
+    // Deletions follow each cut within a second, and cuts are further apart.
+    await_cut(&east, fail_back_ms);
+    let produce_ms = now_ms();
+    brokerctl(&west, "produce t", "4\n");
+    await_cut(&east, produce_ms);
+    assert_eq!(run(&east, "consume t"), numbers(1..=4));
+
+    run(&west, "records delete t --before 2 --execute");
+    wait_until(|| try_brokerctl(&east, "consume t", "").is_ok_and(|text| text == numbers(3..=4)));
+}
+
+#[test]
+fn a_failover_during_a_resync_warns_of_the_divergence() {
+    let (mut source, mut target) = mirrored_pair();
+    source.snapshot();
+    brokerctl(&source, "produce t", "lost\n");
+    await_copied(&target, &source, "t");
+    target.kill();
+    source.roll_back();
+    target.restart();
+    await_problem(&target, "diverged");
+    source.kill();
+    run(&target, "mirror resync dr --no-wait");
+    assert_has(&run(&target, "mirror failover dr --wait 45"), &["have diverged"]);
+    assert_eq!(run(&target, "consume t"), numbers(1..=3) + "lost\n");
 }
 
 #[test]
@@ -226,28 +269,15 @@ fn a_cluster_cannot_mirror_itself() {
     assert!(!is_read_only(&site, "t"));
 }
 
-/// A bucket for the restore points of one cluster.
-struct Bucket(tempfile::TempDir);
-
-impl Bucket {
-    fn new() -> Bucket {
-        Bucket(tempfile::tempdir().expect("a directory"))
-    }
-
-    fn site(&self) -> Site {
-        let url = format!("remote_url=file://{}", self.0.path().display());
-        Site::start(&[&url, "restore_point_interval_ms=200", "remote_tier_all_topics=true"])
-    }
-
-    fn restore(&self, site: &Site) {
-        run(site, &format!("cluster restore file://{} --force", self.0.path().display()));
-    }
+/// A cluster that backs up all its topics.
+fn backed_up(bucket: &Bucket) -> Site {
+    Site::start(&bucket.settings(&["remote_tier_all_topics=true"]))
 }
 
 #[test]
 fn a_standby_that_is_restored_from_a_backup_is_paused_until_it_is_resumed() {
     let bucket = Bucket::new();
-    let (source, mut standby) = (Site::start(&[]), bucket.site());
+    let (source, mut standby) = (Site::start(&[]), backed_up(&bucket));
     run(&source, "topic create t");
     brokerctl(&source, "produce t", &numbers(1..=3));
     create(&standby, &source, "");
@@ -256,8 +286,8 @@ fn a_standby_that_is_restored_from_a_backup_is_paused_until_it_is_resumed() {
     standby.kill();
     brokerctl(&source, "produce t", "4\n");
 
-    let restored = bucket.site();
-    bucket.restore(&restored);
+    let restored = backed_up(&bucket);
+    bucket.restore(&restored, "--force").expect("restored");
     await_unhealthy(&restored, "restored");
     assert_eq!(describe(&restored)["state"], "paused");
     assert!(is_read_only(&restored, "t"));
@@ -269,7 +299,7 @@ fn a_standby_that_is_restored_from_a_backup_is_paused_until_it_is_resumed() {
 #[test]
 fn a_mirror_continues_with_a_source_that_is_restored_from_a_backup() {
     let bucket = Bucket::new();
-    let (mut source, standby) = (bucket.site(), Site::start(&[]));
+    let (mut source, standby) = (backed_up(&bucket), Site::start(&[]));
     run(&source, "topic create t");
     brokerctl(&source, "produce t", &numbers(1..=3));
     create(&standby, &source, "");
@@ -277,10 +307,10 @@ fn a_mirror_continues_with_a_source_that_is_restored_from_a_backup() {
     await_restore_point(&source);
     source.kill();
 
-    let restored = bucket.site();
+    let restored = backed_up(&bucket);
     let update = format!("mirror update dr --from {}", restored.kafka);
     assert_has(&error_of(&standby, &update), &["another cluster"]);
-    bucket.restore(&restored);
+    bucket.restore(&restored, "--force").expect("restored");
     assert_has(&run(&standby, &update), &["which was restored from"]);
     brokerctl(&restored, "produce t", "4\n");
     await_copied(&standby, &restored, "t");

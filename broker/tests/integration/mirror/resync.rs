@@ -8,6 +8,7 @@ use super::*;
 use crate::client::Client;
 use crate::harness::brokerctl::{numbers, replicas};
 use crate::harness::cluster::RunningCluster;
+use crate::tiering::{Bucket, await_tiered, corrupt, partition, position_of};
 use crate::transactions::producer::{Producer, Protocol, committed_values};
 
 /// Returns a west that has copied the topics, after which both clusters accept writes.
@@ -40,20 +41,6 @@ fn saved(broker: &RunningBroker) -> Vec<String> {
         parts.map(|part| part.as_str().expect("text")).join(" ")
     };
     run(broker, "consume t.diverged --json").lines().map(describe).collect()
-}
-
-fn partition(broker: &RunningBroker, topic: &str) -> Value {
-    let described = try_brokerctl(broker, &format!("--json topic describe {topic}"), "");
-    described.map_or(Value::Null, |text| {
-        serde_json::from_str::<Value>(&text).expect("JSON")["partitions"][0].take()
-    })
-}
-
-fn await_evicted(broker: &RunningBroker, topic: &str) {
-    wait_until(|| {
-        let log = partition(broker, topic);
-        log["local_start_offset"].is_i64() && log["local_start_offset"] == log["log_end_offset"]
-    });
 }
 
 /// Commits a transaction in the east that the west has aborted at the fork.
@@ -94,9 +81,8 @@ fn a_transaction_that_the_new_history_aborts_is_saved_whole() {
 
 #[test]
 fn an_uploaded_transaction_gets_the_outcome_of_the_new_history() {
-    let bucket = tempfile::tempdir().expect("a directory");
-    let url = format!("remote_url=file://{}", bucket.path().display());
-    let east = Site::start(&[&url, "log_retention_check_interval_ms=100"]);
+    let bucket = Bucket::new();
+    let east = Site::start(&bucket.settings(&[]));
     run(&east, "topic create t --config remote.storage.enable=true --config retention.ms=-1");
     let west = fork_within_a_transaction(&east);
     // A new session of the producer aborts its open transaction.
@@ -107,24 +93,59 @@ fn an_uploaded_transaction_gets_the_outcome_of_the_new_history() {
 }
 
 #[test]
+fn an_uploaded_transaction_is_copied_again_because_its_local_records_may_be_evicted() {
+    let bucket = Bucket::new();
+    let east = Site::start(&bucket.settings(&["remote_upload_delay_max_ms=0"]));
+    run(&east, "topic create t --config remote.storage.enable=true --config retention.ms=-1");
+    let west = fork_within_a_transaction(&east);
+    Producer::init(&mut Client::new(&east), Protocol::Old);
+    wait_until(|| partition(&east, "t")["tiered_end_offset"].as_i64() > Some(7));
+    assert_transaction_is_saved(&east, &west);
+    // The first half, its abort marker, and the west's record.
+    assert_eq!(east.metric("broker_mirror_copied_records_total"), 3.0);
+}
+
+#[test]
+fn a_log_is_copied_again_if_compaction_has_removed_a_transaction_that_is_open_at_the_fork() {
+    let mut east = Site::start(&["log_cleaner_backoff_ms=50"]);
+    run(&east, "topic create t --config retention.ms=-1 --config min.cleanable.dirty.ratio=0");
+    brokerctl(&east, "produce t -K :", "a:common\n");
+    let mut client = Client::new(&east);
+    let mut producer = Producer::init(&mut client, Protocol::Old);
+    assert!(producer.write(&mut client, 0, "open").is_none());
+    let west = fork(&east, &["t"]);
+    // The marker starts a segment, so compaction ends at the fork.
+    run(&east, "topic alter t --set segment.ms=1");
+    assert!(producer.end(&mut client, false).is_none());
+    wait_until(|| partition(&east, "t")["log_end_offset"] == 3);
+    assert_eq!(east.broker.take().expect("running").terminate(), Some(0));
+    east.restart();
+    run(&east, "topic alter t --set segment.ms=86400000 --set cleanup.policy=compact");
+    wait_until(|| run(&east, "consume t --isolation read_uncommitted") == "common\n");
+    brokerctl(&east, "produce t -K :", "b:east\n");
+
+    fail_back(&east, &west);
+    await_copied(&east, &west, "t");
+    assert_eq!(saved(&east), ["common 0 none", "east 3 none"]);
+}
+
+#[test]
 fn chunks_are_truncated_and_their_records_do_not_return_after_a_restart() {
-    let bucket = tempfile::tempdir().expect("a directory");
-    let url = format!("remote_url=file://{}", bucket.path().display());
-    let mut east =
-        Site::start(&[&url, "log_retention_check_interval_ms=100", "restore_point_interval_ms=200"]);
+    let bucket = Bucket::new();
+    let mut east = Site::start(&bucket.settings(&[]));
     run(&east, "topic create t --config remote.storage.enable=true");
     brokerctl(&east, "produce t", &numbers(1..=3));
     let west = fork(&east, &["t"]);
     brokerctl(&east, "produce t", "east 1\neast 2\n");
     run(&east, "topic alter t --set local.retention.ms=0");
-    await_evicted(&east, "t");
+    await_tiered(&east, "t");
 
     fail_back(&east, &west);
     east.restart();
     wait_until(|| partition(&east, "t")["log_end_offset"] == 3);
     brokerctl(&west, "produce t", "4\n");
     await_copied(&east, &west, "t");
-    await_evicted(&east, "t");
+    await_tiered(&east, "t");
     assert_eq!(run(&east, "consume t"), numbers(1..=4));
     assert_eq!(saved(&east), ["east 1 3 none", "east 2 4 none"]);
 }
@@ -153,12 +174,8 @@ fn a_damaged_leader_is_repaired_before_its_followers_copy_it_again() {
     run(east.node(1), &format!("topic create t --partitions 1 --replication-factor 3 {configs}"));
     brokerctl(east.node(1), "produce t -K :", "a:superseded\na:precious\n");
     let segment = |node| east.data_dir(node).join("topics/t-0/00000000000000000000.log");
-    let position = |node, text: &str| {
-        fs::read(segment(node)).ok()?.windows(text.len()).position(|bytes| bytes == text.as_bytes())
-    };
-    wait_until(|| {
-        (1..=3).all(|id| position(id, "precious").is_some() && position(id, "superseded").is_none())
-    });
+    let has = |node, text| position_of(text, &segment(node)).is_some();
+    wait_until(|| (1..=3).all(|node| has(node, "precious") && !has(node, "superseded")));
     run(
         east.node(1),
         "topic alter t --set max.compaction.lag.ms=86400000 --set min.compaction.lag.ms=3600000",
@@ -167,8 +184,7 @@ fn a_damaged_leader_is_repaired_before_its_followers_copy_it_again() {
     let west = fork(east.node(1), &["t"]);
     brokerctl(east.node(1), "produce t -K :", "c:east\n");
     let leader = partition(east.node(1), "t")["leader"].as_u64().expect("an id") as usize;
-    let file = fs::OpenOptions::new().write(true).open(segment(leader)).expect("opened");
-    file.write_all_at(b"!", position(leader, "precious").expect("found") as u64).expect("written");
+    corrupt("precious", &segment(leader));
 
     fail_back(east.node(1), &west);
     wait_until(|| replicas(east.node(1), "t").1);

@@ -25,18 +25,18 @@ const TIERED: &str = "--partitions 1 --config remote.storage.enable=true --confi
 const TIERED_WITH_LOCAL_COPY: &str =
     "--partitions 1 --config remote.storage.enable=true --config retention.ms=-1";
 
-struct Bucket {
+pub(crate) struct Bucket {
     dir: tempfile::TempDir,
     setting: String,
 }
 
 impl Bucket {
-    fn new() -> Self {
+    pub(crate) fn new() -> Self {
         let dir = tempfile::Builder::new().prefix("bücket").tempdir().unwrap();
         Bucket { setting: format!("remote_url=file://{}", dir.path().display()), dir }
     }
 
-    fn settings<'a>(&'a self, overrides: &[&'a str]) -> Vec<&'a str> {
+    pub(crate) fn settings<'a>(&'a self, overrides: &[&'a str]) -> Vec<&'a str> {
         let common = [
             &self.setting,
             "journal_file_bytes=4MiB",
@@ -81,7 +81,7 @@ impl Bucket {
         wait_until(|| self.chunks_with("canary").is_empty());
     }
 
-    fn restore(&self, broker: &RunningBroker, options: &str) -> Result<String, String> {
+    pub(crate) fn restore(&self, broker: &RunningBroker, options: &str) -> Result<String, String> {
         try_brokerctl(
             broker,
             format!("cluster restore file://{} {options}", self.dir.path().display()).trim_end(),
@@ -97,12 +97,12 @@ fn files_in(directory: &Path) -> Vec<PathBuf> {
     paths.filter(|path| path.is_file()).collect()
 }
 
-fn position_of(text: &str, path: &Path) -> Option<usize> {
+pub(crate) fn position_of(text: &str, path: &Path) -> Option<usize> {
     fs::read(path).ok()?.windows(text.len()).position(|bytes| bytes == text.as_bytes())
 }
 
 /// Flips a bit of the text in a file.
-fn corrupt(text: &str, path: &Path) {
+pub(crate) fn corrupt(text: &str, path: &Path) {
     // Write in place, because a concurrent check would notice a truncated file.
     let file = fs::OpenOptions::new().write(true).open(path).unwrap();
     file.write_all_at(&[text.as_bytes()[0] ^ 1], position_of(text, path).unwrap() as u64).unwrap();
@@ -154,7 +154,7 @@ fn error_of(broker: &RunningBroker, line: &str) -> String {
     try_brokerctl(broker, line, "").unwrap_err().1
 }
 
-fn partition(broker: &RunningBroker, topic: &str) -> Value {
+pub(crate) fn partition(broker: &RunningBroker, topic: &str) -> Value {
     let described = try_brokerctl(broker, &format!("--json topic describe {topic}"), "");
     described
         .map_or(Value::Null, |text| serde_json::from_str::<Value>(&text).unwrap()["partitions"][0].take())
@@ -185,7 +185,7 @@ fn tier(broker: &RunningBroker, topic: &str, options: &str, records: &str) {
 }
 
 /// Waits until the topic's records are only in the bucket.
-fn await_tiered(broker: &RunningBroker, topic: &str) {
+pub(crate) fn await_tiered(broker: &RunningBroker, topic: &str) {
     wait_until(|| {
         let log = partition(broker, topic);
         log["local_start_offset"].is_i64() && log["local_start_offset"] == log["log_end_offset"]

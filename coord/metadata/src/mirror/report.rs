@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use storage::remote::codec::Document;
 use storage::{LeaderEpoch, TopicIdPartition, wire_enum, wire_struct};
 
-use super::{Fork, SourceEpoch, Truncation};
+use super::{Divergence, Fork, SourceEpoch, Truncation};
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct LeaderReports {
@@ -34,7 +34,7 @@ pub enum LeaderEvent {
     /// The next batch starts a source epoch. It replaces the entries that start at or after it.
     SourceEpoch(SourceEpoch),
     /// Copying → Diverged.
-    Diverged(String),
+    Diverged(Divergence),
     /// Asks for the topic `NAME.diverged`.
     HasSuffix,
     /// Resyncing → Truncating.

@@ -1,11 +1,10 @@
 //! The states of a mirror and of its partitions. Any controller can complete a switch from them.
 
+use std::ops::Range;
+
 use storage::{LeaderEpoch, Offset, wire_enum, wire_struct};
 
 use super::Definition;
-
-/// Starts the reason for a divergence that only copying the whole log again can repair.
-pub const MISSED_COMPACTION: &str = "the copy may have missed tombstones";
 
 /// The part of a mirror that operators' commands change.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -112,8 +111,11 @@ pub struct MirrorPartition {
     /// Whether the log was writable while the source stayed in use, as in a drill. The source may then have
     /// records that were deleted here.
     pub may_be_trimmed: bool,
+    /// After a failback: the source's log start offset when it took over. This cluster has not deleted the
+    /// earlier records that it still has, so they stay until the source deletes later ones.
+    pub kept_below: Offset,
 }
-wire_struct!(MirrorPartition: state, source_epochs, caught_up_ms, replaced_from, may_be_trimmed);
+wire_struct!(MirrorPartition: state, source_epochs, caught_up_ms, replaced_from, may_be_trimmed, kept_below);
 
 /// A leader epoch of the source, and the first offset that was copied from it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -128,8 +130,7 @@ pub enum PartitionState {
     /// The leader fetches, or ends the open transactions if the mirror is stopping.
     #[default]
     Copying,
-    /// The source has lost or replaced copied records, for the given reason. The log may be their only copy.
-    Diverged(String),
+    Diverged(Divergence),
     /// The leader saves the log's suffix in `NAME.diverged`.
     Resyncing(Resync),
     /// The suffix is saved, and the replicas discard it.
@@ -150,6 +151,18 @@ impl PartitionState {
         }
     }
 }
+
+/// Why a partition is no longer copied.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum Divergence {
+    /// The source has lost or replaced copied records, as described. The log may be their only copy.
+    #[error("{0}")]
+    Records(String),
+    /// Only copying the whole log again repairs this. The value is `delete.retention.ms`.
+    #[error("the copy may have missed tombstones: it was behind for longer than delete.retention.ms ({0})")]
+    MissedTombstones(i64),
+}
+wire_enum!(Divergence: 0 Records(description), 1 MissedTombstones(retention_ms));
 
 /// Where a resync truncates the log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -197,18 +210,25 @@ impl Truncation {
 pub struct Fork {
     /// No record from here on is a copy. After a leader change, local markers may precede it.
     pub offset: Offset,
+    /// The log start offset at that time.
+    pub log_start: Offset,
     /// The source's last known high watermark.
     pub source_end: Option<Offset>,
     pub aborted_transactions: u32,
     /// Whether the source may have other records even below `offset`.
     pub is_diverged: bool,
 }
-wire_struct!(Fork: offset, source_end, aborted_transactions, is_diverged);
+wire_struct!(Fork: offset, log_start, source_end, aborted_transactions, is_diverged);
 
 impl Fork {
     /// For the partitions of a fenced topic, whose fork only the peer knows.
-    pub const UNKNOWN: Fork =
-        Fork { offset: Offset(-1), source_end: None, aborted_transactions: 0, is_diverged: false };
+    pub const UNKNOWN: Fork = Fork {
+        offset: Offset(-1),
+        log_start: Offset::ZERO,
+        source_end: None,
+        aborted_transactions: 0,
+        is_diverged: false,
+    };
 }
 
 impl From<PartitionState> for MirrorPartition {
@@ -227,6 +247,11 @@ impl MirrorPartition {
 
     pub fn fork_offset(&self) -> Option<Offset> {
         self.fork().map(|fork| fork.offset)
+    }
+
+    /// The offsets that the log had at its fork.
+    pub fn fork_range(&self) -> Option<Range<Offset>> {
+        self.fork().map(|fork| fork.log_start..fork.offset)
     }
 
     /// The source epoch of the copied record at `offset`, if it is still known.

@@ -91,12 +91,15 @@ async fn prepare<H: MirrorHost>(
         generation: request.generation,
     };
     if matches!(&*request.action, "promote" | "failover") {
-        let is_left_behind = |problem: &&Problem| {
-            matches!(problem.kind, ProblemKind::Sync | ProblemKind::TopicSkipped | ProblemKind::Trimmed)
+        let warning = |problem: &Problem| match problem.kind {
+            ProblemKind::Sync | ProblemKind::TopicSkipped => Some(problem.message.clone()),
+            ProblemKind::Trimmed => Some(format!(
+                "Topic {} lacks records that were deleted here during a drill. The source keeps them.",
+                problem.topic
+            )),
+            _ => None,
         };
-        found.warnings.extend(
-            existing()?.problems.iter().filter(is_left_behind).map(|problem| problem.message.clone()),
-        );
+        found.warnings.extend(existing()?.problems.iter().filter_map(warning));
     }
     if let Some(cut) =
         own.and_then(Mirror::usable_cut).filter(|_| request.is_consistent && request.validate_only)
@@ -136,7 +139,7 @@ async fn prepare<H: MirrorHost>(
             let links = request.topics.iter().map(|topic| Link {
                 topic_id: topic.topic_id,
                 peer_topic_id: topic.peer_topic_id,
-                fork_offsets: Vec::new(),
+                forks: Vec::new(),
             });
             Command::Fence(definition, peer, links.collect())
         }
@@ -360,7 +363,7 @@ async fn failback<H: MirrorHost>(
     let links = topics.into_iter().map(|topic| Link {
         topic_id: topic.source_topic_id,
         peer_topic_id: topic.topic_id,
-        fork_offsets: topic.fork_offsets,
+        forks: topic.forks,
     });
     Ok(Failback {
         own_generation: status.map(|own| own.generation),

@@ -127,6 +127,7 @@ fn described_partition(
         end_offset: number(status.map(|status| status.high_watermark)),
         source_end_offset: number(source_end),
         fork_offset: number(partition.fork_offset()),
+        fork_log_start_offset: number(fork.map(|fork| fork.log_start)),
         aborted_transactions: fork.map_or(0, |fork| fork.aborted_transactions as i32),
         ..Default::default()
     }
@@ -138,10 +139,12 @@ impl From<&DescribedMirror<'_>> for PeerMirror {
             topic_id: topic.topic_id,
             source_topic_id: topic.source_topic_id,
             is_writable: topic.is_writable,
-            fork_offsets: topic
+            forks: topic
                 .partitions
                 .iter()
-                .map(|it| (it.fork_offset >= 0).then_some(Offset(it.fork_offset)))
+                .map(|it| {
+                    (it.fork_offset >= 0).then_some(Offset(it.fork_log_start_offset)..Offset(it.fork_offset))
+                })
                 .collect(),
         });
         PeerMirror {

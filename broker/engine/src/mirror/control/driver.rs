@@ -13,6 +13,7 @@ use coord::mirror::PartitionStatus;
 use futures::FutureExt;
 use futures::future::{LocalBoxFuture, select};
 use storage::{MonotonicMs, WakeSignal};
+use uuid::Uuid;
 
 use super::LOGGER;
 use crate::controller::commands::submit;
@@ -135,8 +136,19 @@ impl<H: MirrorHost> Driver<H> {
     pub(super) async fn partitions(&self) -> Vec<PartitionStatus> {
         let partitions = steps::status(&self.host, &self.name).await;
         let problems: BTreeSet<_> = partitions.iter().filter_map(|status| status.problem.as_ref()).collect();
-        self.report_lasting(Check::Leaders, problems.into_iter().cloned().collect());
+        let trimmed: BTreeSet<_> =
+            partitions.iter().filter(|status| status.is_trimmed).map(|status| status.id.topic_id).collect();
+        let trimmed = trimmed.into_iter().filter_map(|id| self.trimmed_problem(id));
+        self.report_lasting(Check::Leaders, problems.into_iter().cloned().chain(trimmed).collect());
         partitions
+    }
+
+    fn trimmed_problem(&self, topic_id: Uuid) -> Option<Problem> {
+        let message = format!(
+            "the source still has records that were deleted here during a drill; wait until it deletes them too, or copy the log again with 'brokerctl mirror resync {}'",
+            self.name
+        );
+        Some(Problem::new(ProblemKind::Trimmed, &self.host.image().topic_by_id(topic_id)?.name, message))
     }
 
     pub(super) fn mirror(&self) -> Option<Arc<Mirror>> {

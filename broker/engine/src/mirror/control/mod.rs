@@ -15,6 +15,7 @@ mod follow;
 mod peer;
 mod promote;
 mod stop;
+mod unfenced;
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;

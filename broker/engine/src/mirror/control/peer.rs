@@ -1,16 +1,12 @@
 //! Keeps one of the two clusters writable: fences the source, watches it after a switch, and turns a fenced
 //! cluster into a mirror after a promotion.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use coord::metadata::decide::mirrors::Progress;
-use coord::metadata::mirror::{
-    CutEnd, Mirror, PartitionState, Phase, Problem, ProblemKind, SourceLocation, Switch, topics_text,
-};
-use coord::mirror::Selection;
+use coord::metadata::mirror::{Mirror, Phase, Problem, ProblemKind, SourceLocation, Switch, topics_text};
 use protocol::ErrorCode;
 use protocol::messages::alter_mirror::{AlterMirrorRequest, AlteredMirrorTopic, MirrorSetting};
-use storage::Offset;
 
 use super::driver::{Check, Driver};
 use super::{LOGGER, alter};
@@ -161,43 +157,6 @@ impl<H: MirrorHost> Driver<H> {
                 "Both this cluster and cluster {} accept producers for {}. {advice}. A failback keeps its cluster's own records in TOPIC.diverged.",
                 self.status.source_cluster_id,
                 topics_text(&names)
-            )
-        }))
-    }
-
-    /// Describes the topics of a source that cannot be fenced which have diverged, have grown beyond the fork, or
-    /// are selected and have records but no copy.
-    async fn find_later_records(&self, mirror: &Mirror) -> Result<Option<String>, SourceError> {
-        let selection = Selection::new(&self.status.definition).map_err(SourceError::Misconfigured)?;
-        let is_diverged =
-            |state: &PartitionState| matches!(state, PartitionState::Stopped(fork) if fork.is_diverged);
-        if let names @ [_, ..] = &mirror.topic_names(&self.host.image(), &is_diverged)[..] {
-            return Ok(Some(format!(
-                "The former source cannot be fenced, and had replaced records of {} before the failover, so it may have records that this cluster lacks at any offset. Stop its producers, copy what you need, and run 'brokerctl mirror delete {}'.",
-                topics_text(names),
-                self.name
-            )));
-        }
-        let links: BTreeMap<_, _> = mirror.topics.values().map(|link| (link.source_topic_id, link)).collect();
-        let mut topics = self.source.describe(None).await?.topics;
-        topics.retain(|it| links.contains_key(&it.id) || selection.includes_topic(&it.name, it.is_internal));
-        let cut = self.observe_topics(&topics).await?;
-        let grown = topics.iter().filter(|topic| {
-            let fork = |index: usize| match links.get(&topic.id).and_then(|link| link.partitions.get(index)) {
-                Some(partition) => partition.fork_offset(),
-                None => Some(Offset::ZERO),
-            };
-            let mut ends = cut.ends.get(&topic.id).into_iter().flatten().enumerate();
-            ends.any(|(index, end)| {
-                *end != CutEnd::UNKNOWN && fork(index).is_some_and(|fork| fork < end.offset)
-            })
-        });
-        let names: Vec<_> = grown.map(|topic| &*topic.name).collect();
-        Ok((!names.is_empty()).then(|| {
-            format!(
-                "The former source cannot be fenced, and has records of {} that this cluster lacks. Stop its producers, copy what you need from the fork offsets in 'brokerctl mirror describe {1} --verbose', and run 'brokerctl mirror delete {1}'.",
-                topics_text(&names),
-                self.name
             )
         }))
     }

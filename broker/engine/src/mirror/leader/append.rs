@@ -6,7 +6,7 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use coord::metadata::mirror::{LeaderEvent, MISSED_COMPACTION, MirrorPartition, SourceEpoch};
+use coord::metadata::mirror::{Divergence, LeaderEvent, MirrorPartition, SourceEpoch};
 use coord::mirror::ProducerIdMap;
 use coord::mirror::batches::{self, ConvertError};
 use coord::planted::PlantedBug;
@@ -176,9 +176,9 @@ impl<H: MirrorHost> Fetcher<H> {
             let gap_end = if batch.is_some() { base } else { next };
             if gap_end < end {
                 let error = ConvertError::EndInsideBatch { end: end.0, base_offset: base.0 };
-                return Err(Failure::Diverged(error.to_string()));
+                return Err(Failure::diverged(error));
             }
-            let is_thinned = batch.is_some_and(|(batch, _)| batches::lacks_records(&batch));
+            let is_thinned = batch.is_some_and(|(batch, _)| batch.lacks_records());
             if (is_thinned || gap_end > end.max(source_start)) && !response.is_first {
                 check_compaction_lag(&**host, &partition, &log)?;
             }
@@ -267,10 +267,7 @@ fn check_compaction_lag<H: MirrorHost>(
         && !config.planted.has(PlantedBug::MissedTombstonesIgnored)
         && lag_ms > config.delete_retention_ms.max(ticks_ms(host, COMPACTION_LAG_TICKS_MIN))
     {
-        return Err(Failure::Diverged(format!(
-            "{MISSED_COMPACTION}: it was behind for longer than delete.retention.ms ({})",
-            config.delete_retention_ms
-        )));
+        return Err(Failure::Diverged(Divergence::MissedTombstones(config.delete_retention_ms)));
     }
     Ok(())
 }
@@ -291,7 +288,7 @@ fn on_records_missed<H: MirrorHost>(
     }
     match open.len() as i64 <= until - end {
         true => Ok(open),
-        false => Err(Failure::Diverged(format!(
+        false => Err(Failure::diverged(format!(
             "the source deleted the offsets from {end} to {until} before they were copied, so the outcome of transactions is unknown"
         ))),
     }

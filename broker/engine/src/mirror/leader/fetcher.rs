@@ -9,7 +9,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use broker_runtime::budget::Charge;
-use coord::metadata::mirror::{LeaderEvent, Problem, ProblemKind};
+use coord::metadata::mirror::{Divergence, LeaderEvent, Problem, ProblemKind};
 use futures::FutureExt;
 use futures::future::{join, join_all};
 use protocol::ErrorCode;
@@ -27,7 +27,7 @@ const LOGGER: &str = "broker::mirror";
 /// The size of a long poll. It shrinks towards the minimum as other fetchers use up the shard's share.
 const POLL_BYTES_MAX: usize = 1 << 20;
 const POLL_BYTES_MIN: usize = 16 << 10;
-/// A long poll waits one tick per this many partitions, from half a tick to one and a half.
+/// A long poll waits one tick per this many partitions, from half a tick to two and a half.
 const PARTITIONS_PER_POLL_TICK: usize = 4_000;
 /// Enough for 100 MB/s at a round trip of 300 ms.
 const FETCH_BYTES_MAX: usize = 32 << 20;
@@ -96,7 +96,13 @@ impl Entry {
 pub(super) enum Failure {
     /// It is verified again after a backoff.
     Retry(Option<Problem>),
-    Diverged(String),
+    Diverged(Divergence),
+}
+
+impl Failure {
+    pub(super) fn diverged(description: impl ToString) -> Failure {
+        Failure::Diverged(Divergence::Records(description.to_string()))
+    }
 }
 
 impl From<Problem> for Failure {
@@ -244,7 +250,7 @@ impl<H: MirrorHost> Fetcher<H> {
 
     /// The wait of a long poll. Each poll costs the source time per partition, but delays partitions that are added.
     fn poll_time(&self, tick: Duration) -> Duration {
-        let partitions = self.active.clamp(PARTITIONS_PER_POLL_TICK / 2, PARTITIONS_PER_POLL_TICK * 3 / 2);
+        let partitions = self.active.clamp(PARTITIONS_PER_POLL_TICK / 2, PARTITIONS_PER_POLL_TICK * 5 / 2);
         tick * partitions as u32 / PARTITIONS_PER_POLL_TICK as u32
     }
 

@@ -151,13 +151,15 @@ async fn maintain<H: MirrorHost>(host: Rc<H>, link: Rc<Link>) {
     let tick = host.mirrors().tick;
     loop {
         host.sleep(tick).await;
-        let mut deletions = Vec::new();
+        let (mut deletions, mut intervals_ms) = (Vec::new(), BTreeMap::new());
         for partition in link.partitions.borrow().values() {
             if let Some(reason) = partition.divergence.borrow().clone() {
                 reports::send(&*host, partition, LeaderEvent::Diverged(reason));
                 continue;
             }
-            if let Some(time_ms) = due_checkpoint(&*host, partition) {
+            let interval_ms = intervals_ms.entry(partition.id.topic_id);
+            let interval_ms = *interval_ms.or_insert_with(|| checkpoint_interval_ms(&*host, partition));
+            if let Some(time_ms) = interval_ms.and_then(|ms| due_checkpoint(&*host, partition, ms)) {
                 reports::send_if_idle(&*host, partition, LeaderEvent::CaughtUp(time_ms));
             }
             if due_log_start(&*host, partition).is_some() {
@@ -168,14 +170,17 @@ async fn maintain<H: MirrorHost>(host: Rc<H>, link: Rc<Link>) {
     }
 }
 
-/// The time to store as `caught_up_ms`, so that a later leader knows how long a compacted copy has been behind.
-fn due_checkpoint(host: &impl MirrorHost, partition: &Partition) -> Option<i64> {
-    let (time_ms, config) = (partition.caught_up_ms.get()?, host.store().partition(&partition.id)?.config());
-    if !config.cleanup_compact {
-        return None;
-    }
-    let stored_ms = partition.state(&host.image())?.1.caught_up_ms;
+/// `None` unless the topic is compacted.
+fn checkpoint_interval_ms(host: &impl MirrorHost, partition: &Partition) -> Option<i64> {
+    let config = host.store().partition(&partition.id)?.config();
     let interval_ms = (config.delete_retention_ms / CHECKPOINTS_PER_RETENTION).max(ticks_ms(host, 2));
+    config.cleanup_compact.then_some(interval_ms)
+}
+
+/// The time to store as `caught_up_ms`, so that a later leader knows how long a compacted copy has been behind.
+fn due_checkpoint(host: &impl MirrorHost, partition: &Partition, interval_ms: i64) -> Option<i64> {
+    let time_ms = partition.caught_up_ms.get()?;
+    let stored_ms = partition.state(&host.image())?.1.caught_up_ms;
     stored_ms.is_none_or(|stored_ms| time_ms - stored_ms > interval_ms).then_some(time_ms)
 }
 
@@ -187,14 +192,14 @@ fn due_log_start(host: &impl MirrorHost, partition: &Partition) -> Option<Offset
     let start =
         Some(source_start.min(offsets.high_watermark)).filter(|start| *start > offsets.log_start_offset)?;
     let image = host.image();
-    let (mirror, _) = partition.state(&image).filter(|_| partition.is_copying(&image))?;
+    let (mirror, state) = partition.state(&image).filter(|_| partition.is_copying(&image))?;
     let limit = match &mirror.cut {
         Some(cut) if !cut.absent_topics.contains(&partition.source_id.topic_id) => {
             cut.end(partition.source_id)?.log_start
         }
         _ => start,
     };
-    Some(start.min(limit)).filter(|start| *start > offsets.log_start_offset)
+    Some(start.min(limit)).filter(|start| *start > offsets.log_start_offset.max(state.kept_below))
 }
 
 /// A failure is retried on the next tick.

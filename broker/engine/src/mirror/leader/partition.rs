@@ -4,7 +4,7 @@ use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 
 use coord::metadata::MetadataImage;
-use coord::metadata::mirror::{Mirror, MirrorPartition, PartitionState, Problem, ProblemKind};
+use coord::metadata::mirror::{Divergence, Mirror, MirrorPartition, PartitionState, Problem, ProblemKind};
 use coord::mirror::PartitionStatus;
 use protocol::ErrorCode;
 use storage::config::WriteAccess;
@@ -47,8 +47,8 @@ pub(super) struct Partition {
     pub caught_up_ms: Cell<Option<i64>>,
     /// When the source was last found to have deleted records that were not copied.
     pub missed_ms: Cell<Option<MonotonicMs>>,
-    /// The reason for a divergence that the metadata does not have yet.
-    pub divergence: RefCell<Option<String>>,
+    /// A divergence that the metadata does not have yet.
+    pub divergence: RefCell<Option<Divergence>>,
     pub problem: RefCell<Option<Problem>>,
 }
 
@@ -130,24 +130,22 @@ impl Partition {
     }
 
     pub(super) fn status(&self, host: &impl MirrorHost) -> Option<PartitionStatus> {
-        let may_be_trimmed = self.state(&host.image())?.1.may_be_trimmed;
+        let MirrorPartition { may_be_trimmed, kept_below, .. } = *self.state(&host.image())?.1;
         let offsets = host.store().partition(&self.id)?.offsets();
         let is_trimmed = may_be_trimmed
             && self.source_end.get().is_some()
             && self.source_start.get() < offsets.log_start_offset;
-        let trimmed = is_trimmed.then(|| {
-            let message = format!(
-                "the source still has records that were deleted here during a drill; wait until it deletes them too, or copy the log again with 'brokerctl mirror resync {}'",
-                self.topic.mirror
-            );
-            self.problem(ProblemKind::Trimmed, message)
-        });
         let is_recent =
             |time_ms: &MonotonicMs| host.now_ms() - *time_ms < ticks_ms(host, MISSED_NOTICE_TICKS);
         let missed = self.missed_ms.get().filter(is_recent).map(|_| {
             let message =
                 "the source deleted records before they were copied; raise its retention, or reduce the lag";
             self.problem(ProblemKind::RecordsMissed, message)
+        });
+        let source_start = self.source_start.get();
+        let kept = (offsets.log_start_offset < source_start && source_start <= kept_below).then(|| {
+            let message = "the source lacked the oldest records when it took over; they are kept here until it deletes later ones";
+            self.problem(ProblemKind::Notice, message)
         });
         Some(PartitionStatus {
             id: self.id,
@@ -156,7 +154,8 @@ impl Partition {
             source_end: self.source_end.get(),
             verified_epoch: self.route.get().filter(|_| self.is_verified.get()).map(|(_, epoch)| epoch),
             gap_end: self.gap_end.get().unwrap_or(offsets.log_end_offset),
-            problem: trimmed.or_else(|| self.problem.borrow().clone()).or(missed),
+            is_trimmed,
+            problem: self.problem.borrow().clone().or(missed).or(kept),
         })
     }
 }

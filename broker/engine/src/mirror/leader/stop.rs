@@ -3,7 +3,7 @@
 use std::rc::Rc;
 
 use coord::metadata::MetadataImage;
-use coord::metadata::mirror::{Fork, LeaderEvent, MISSED_COMPACTION, PartitionState, Phase, Problem, Switch};
+use coord::metadata::mirror::{Divergence, Fork, LeaderEvent, PartitionState, Phase, Problem, Switch};
 use coord::mirror::ProducerIdMap;
 use coord::planted::PlantedBug;
 use storage::disk::Disk;
@@ -67,10 +67,10 @@ fn end_transactions<H: MirrorHost>(
         return Ok(None);
     };
     let log = partition.log(&**host)?;
-    let is_diverged =
-        matches!(&state.state, PartitionState::Diverged(reason) if !reason.starts_with(MISSED_COMPACTION));
+    let is_diverged = matches!(state.state, PartitionState::Diverged(Divergence::Records(_)));
     let fork = fork.get_or_insert(Fork {
         offset: log.log().offsets().log_end_offset,
+        log_start: log.log().offsets().log_start_offset,
         source_end: partition.source_end.get().filter(|_| state.state == PartitionState::Copying),
         aborted_transactions: 0,
         is_diverged,

@@ -167,9 +167,10 @@ impl Led {
 /// Repeats the current step of a resync until the metadata shows the next.
 async fn run_resync<H: MirrorHost>(host: Rc<H>, partition: Rc<Partition>, source: Rc<dyn Source>) {
     let tick = host.mirrors().tick;
-    let mut backoff = tick / 8;
+    let (mut backoff, checkpoint) = (tick / 8, Rc::default());
     loop {
-        let outcome = resync::run(&host, &partition.topic.mirror, partition.id, Rc::clone(&source)).await;
+        let (source, checkpoint) = (Rc::clone(&source), Rc::clone(&checkpoint));
+        let outcome = resync::run(&host, &partition.topic.mirror, partition.id, source, checkpoint).await;
         partition.problem.replace(outcome.err());
         host.sleep(backoff).await;
         backoff = (backoff * 2).min(tick * 4);

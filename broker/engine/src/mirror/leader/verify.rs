@@ -67,7 +67,7 @@ impl<H: MirrorHost> Fetcher<H> {
             match ends.next().unwrap_or(Err(ErrorCode::UNKNOWN_SERVER_ERROR)) {
                 Err(code) => self.reject(id, code),
                 Ok(epoch_end) => match check_epoch(entry.end, last_epoch, epoch_end) {
-                    Err(reason) => self.fail(id, Failure::Diverged(reason)),
+                    Err(reason) => self.fail(id, Failure::diverged(reason)),
                     Ok(()) => {
                         entry.is_epoch_confirmed = last_epoch.is_some() && epoch_end.is_some();
                         let last_offset = Offset(entry.end.0 - 1);
@@ -104,7 +104,7 @@ impl<H: MirrorHost> Fetcher<H> {
                     fetched.push(FetchedPartition { id, error, log_start_offset, high_watermark, records });
                 }
                 Ok(range) if range.high_watermark < end => {
-                    self.fail(id, Failure::Diverged(shorter_source(range.high_watermark, end)))
+                    self.fail(id, Failure::diverged(shorter_source(range.high_watermark, end)))
                 }
                 Ok(_) => self.reject(id, ErrorCode::OFFSET_OUT_OF_RANGE),
             }
@@ -225,7 +225,7 @@ pub(super) async fn confirm<H: MirrorHost>(
     };
     match is_different {
         true => {
-            Err(Failure::Diverged(format!("the source has lost or replaced the record at offset {offset}")))
+            Err(Failure::diverged(format!("the source has lost or replaced the record at offset {offset}")))
         }
         false => Ok(Confirmation::Confirmed),
     }

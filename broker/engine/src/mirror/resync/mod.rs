@@ -26,6 +26,7 @@ use protocol::records::BatchError;
 use storage::{LeaderEpoch, PartitionLog, ReadError, TopicIdPartition};
 use tokio::sync::{Mutex, Semaphore};
 
+use self::save::SharedCheckpoint;
 use super::leader::followers_may_have_tail;
 use super::source::{Source, SourceError};
 use super::{MirrorHost, control};
@@ -47,7 +48,6 @@ pub(super) struct State {
     /// The reports for the next request, each with the state that it is meant for.
     reports: RefCell<BTreeMap<TopicIdPartition, (LeaderReport, PartitionState)>>,
     is_reporting: Cell<bool>,
-    checkpoints: RefCell<BTreeMap<TopicIdPartition, save::Checkpoint>>,
 }
 
 impl Default for State {
@@ -58,7 +58,6 @@ impl Default for State {
             expanding: Mutex::default(),
             reports: RefCell::default(),
             is_reporting: Cell::default(),
-            checkpoints: RefCell::default(),
         }
     }
 }
@@ -85,25 +84,24 @@ struct Attempt<H: MirrorHost> {
     log: PartitionLog<H::Disk>,
     leader_epoch: LeaderEpoch,
     partition: MirrorPartition,
+    checkpoint: SharedCheckpoint,
 }
 
 /// Takes a partition that this shard leads out of the state Resyncing or Truncating. The future may be dropped
-/// at any time. The caller retries while the state lasts.
+/// at any time. The caller retries with the same `checkpoint` while the state and the leader epoch last.
 pub(super) fn run<H: MirrorHost>(
     host: &Rc<H>,
     mirror: &str,
     id: TopicIdPartition,
     source: Rc<dyn Source>,
+    checkpoint: SharedCheckpoint,
 ) -> LocalBoxFuture<'static, Result<(), Problem>> {
     let (host, mirror) = (Rc::clone(host), mirror.to_owned());
     Box::pin(async move {
-        let Some(attempt) = Attempt::new(host, mirror, id) else { return Ok(()) };
+        let Some(attempt) = Attempt::new(host, mirror, id, checkpoint) else { return Ok(()) };
         let result = match attempt.partition.state {
             PartitionState::Resyncing(resync) => attempt.resync(resync, &*source).await,
-            PartitionState::Truncating(truncation) => {
-                attempt.host.mirrors().resync.checkpoints.borrow_mut().remove(&id);
-                attempt.truncate(truncation).await
-            }
+            PartitionState::Truncating(truncation) => attempt.truncate(truncation).await,
             _ => Ok(()),
         };
         let kind = match &result {
@@ -120,11 +118,23 @@ pub(super) fn run<H: MirrorHost>(
 }
 
 impl<H: MirrorHost> Attempt<H> {
-    fn new(host: Rc<H>, mirror: String, id: TopicIdPartition) -> Option<Rc<Self>> {
+    fn new(
+        host: Rc<H>,
+        mirror: String,
+        id: TopicIdPartition,
+        checkpoint: SharedCheckpoint,
+    ) -> Option<Rc<Self>> {
         let image = host.image();
         let leader_epoch = image.partition(id).filter(|state| state.leader == host.broker_id())?.leader_epoch;
         let partition = image.mirrors().get(&mirror)?.partition(id)?.clone();
-        Some(Rc::new(Attempt { log: host.store().partition(&id)?, host, mirror, leader_epoch, partition }))
+        Some(Rc::new(Attempt {
+            log: host.store().partition(&id)?,
+            host,
+            mirror,
+            leader_epoch,
+            partition,
+            checkpoint,
+        }))
     }
 
     fn check_current(&self) -> Result<(), ResyncError> {

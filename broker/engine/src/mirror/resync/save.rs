@@ -2,7 +2,9 @@
 //! headers. So it does with the earlier records of transactions that are committed in the suffix, because the
 //! new history may abort them.
 
+use std::cell::Cell;
 use std::collections::BTreeMap;
+use std::rc::Rc;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -16,7 +18,7 @@ use protocol::messages::fetch::AbortedTransaction;
 use protocol::records::{
     BatchBuilder, BatchError, BatchOptions, BatchView, RecordHeader, RecordIter, decompress, iter_batches,
 };
-use storage::{LeaderEpoch, Offset, PartitionId, TopicIdPartition};
+use storage::{Offset, PartitionId, TopicIdPartition};
 
 use super::plan::Plan;
 use super::reader::READ_BYTES;
@@ -30,12 +32,15 @@ const HEADERS: [&str; 4] =
 const DECOMPRESSED_BYTES_MAX: usize = 1 << 30;
 
 /// How far a leader has saved a suffix, so that a retry does not save it again.
-pub(super) struct Checkpoint {
-    /// The leader epoch, the mirror's generation, and the start of the suffix.
-    attempt: (LeaderEpoch, i64, Offset),
+#[derive(Clone, Copy)]
+pub(in crate::mirror) struct Checkpoint {
+    /// The start of the suffix.
+    end: Offset,
     target: TopicIdPartition,
     next_offset: Offset,
 }
+
+pub(super) type SharedCheckpoint = Rc<Cell<Option<Checkpoint>>>;
 
 /// One read of the log, and what decides which of its records are saved.
 struct Piece {
@@ -59,13 +64,8 @@ impl<H: MirrorHost> Attempt<H> {
     pub(super) async fn save(&self, plan: &Plan) -> Result<(), ResyncError> {
         let (log, log_start) = (&self.log, self.log.exact_log_start_offset()?);
         let end = if plan.truncation.restarts { log_start } else { plan.truncation.end };
-        let generation = self.host.image().mirrors().get(&self.mirror).map(|it| it.status.generation);
-        let attempt = (self.leader_epoch, generation.ok_or(ResyncError::Outdated)?, end);
-        let checkpoints = &self.host.mirrors().resync.checkpoints;
-        let (mut target, first_offset) = match checkpoints.borrow().get(&log.id()) {
-            Some(saved)
-                if saved.attempt == attempt && self.host.image().partition(saved.target).is_some() =>
-            {
+        let (mut target, first_offset) = match self.checkpoint.get() {
+            Some(saved) if saved.end == end && self.host.image().partition(saved.target).is_some() => {
                 (Some(saved.target), saved.next_offset.max(log_start))
             }
             _ => (None, log_start),
@@ -112,7 +112,7 @@ impl<H: MirrorHost> Attempt<H> {
                     None => *target.insert(self.create_target().await?),
                 };
                 self.append(id, batch).await?;
-                checkpoints.borrow_mut().insert(log.id(), Checkpoint { attempt, target: id, next_offset });
+                self.checkpoint.set(Some(Checkpoint { end, target: id, next_offset }));
             }
             from = next;
         }

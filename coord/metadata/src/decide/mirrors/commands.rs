@@ -11,8 +11,8 @@ use crate::MetadataImage;
 use crate::decide::Decision;
 use crate::health::pluralize;
 use crate::mirror::{
-    Definition, MISSED_COMPACTION, Mirror, MirrorChange, MirrorStatus, PartitionState, Phase, Problem,
-    ProblemKind, Resync, SourceLocation, Switch, topics_text,
+    Definition, Divergence, Mirror, MirrorChange, MirrorStatus, PartitionState, Phase, Problem, ProblemKind,
+    Resync, SourceLocation, Switch, topics_text,
 };
 
 const NAME_BYTES_MAX: usize = 64;
@@ -281,13 +281,19 @@ impl Edit<'_> {
     }
 
     fn stop_at_log_ends(&mut self, mirror: &Mirror) {
-        self.set_states(&|_, topic, index| {
-            matches!(topic.partitions[index].state, PartitionState::Resyncing(_))
-                .then_some(PartitionState::Copying)
+        let unconfirmed = PartitionState::Resyncing(Resync::ToSource(None));
+        self.set_states(&|_, topic, index| match &topic.partitions[index].state {
+            state if *state == unconfirmed => {
+                Some(PartitionState::Diverged(Divergence::Records("its resync has not finished".to_owned())))
+            }
+            PartitionState::Resyncing(_) => Some(PartitionState::Copying),
+            _ => None,
         });
         self.effect("Copying stops, and open transactions are aborted.");
         self.warn("Records that have not been copied stay in the source.");
-        let diverged = mirror.topic_names(self.image, &|state| matches!(state, PartitionState::Diverged(_)));
+        let is_diverged =
+            |state: &PartitionState| matches!(state, PartitionState::Diverged(_)) || *state == unconfirmed;
+        let diverged = mirror.topic_names(self.image, &is_diverged);
         if !diverged.is_empty() {
             self.warn(format!(
                 "The copies of {} have diverged, and lack all later changes.",
@@ -352,7 +358,7 @@ impl Edit<'_> {
                 Some(PartitionState::Resyncing(Resync::ToSource(None)))
             }
             PartitionState::Diverged(reason) => {
-                let limit = reason.starts_with(MISSED_COMPACTION).then_some(Offset::ZERO);
+                let limit = matches!(reason, Divergence::MissedTombstones(_)).then_some(Offset::ZERO);
                 Some(PartitionState::Resyncing(Resync::ToSource(limit)))
             }
             _ => None,

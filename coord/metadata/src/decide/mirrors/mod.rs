@@ -63,8 +63,8 @@ impl<'a> Edit<'a> {
             Some(mirror) if mirror.status.phase != status.phase => {
                 let has_copies = |phase: Phase| phase.is_copying() || phase == Phase::Paused;
                 let is_lasting = |problem: &&Problem| {
-                    use ProblemKind::{NotWritable, SourceTopicGone, Sync, TopicSkipped};
-                    matches!(problem.kind, NotWritable | SourceTopicGone | Sync | TopicSkipped)
+                    use ProblemKind::{NotWritable, SourceTopicGone, Sync, TopicSkipped, Trimmed};
+                    matches!(problem.kind, NotWritable | SourceTopicGone | Sync | TopicSkipped | Trimmed)
                         && has_copies(mirror.status.phase)
                         && has_copies(status.phase)
                 };

@@ -5,6 +5,7 @@
 //! unfence has no effect.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::sync::Arc;
 
 use coord_base::config::{ROLE_COPY, ROLE_FENCED};
@@ -49,8 +50,8 @@ impl Peer {
 pub struct Link {
     pub topic_id: Uuid,
     pub peer_topic_id: Uuid,
-    /// By partition, as far as they are known.
-    pub fork_offsets: Vec<Option<Offset>>,
+    /// Each partition's [offsets at its fork](MirrorPartition::fork_range), as far as they are known.
+    pub forks: Vec<Option<Range<Offset>>>,
 }
 
 /// How far the other cluster's mirror has switched.
@@ -222,10 +223,9 @@ impl<'a> Edit<'a> {
         // The forks of the latest switch apply.
         let has_switched_last = own.is_some_and(|own| own.status.generation > peer.generation);
         for (id, topic) in own.iter().flat_map(|own| &own.topics) {
-            let fork_offsets: Vec<_> = topic.partitions.iter().map(MirrorPartition::fork_offset).collect();
-            if !by_topic.contains_key(id) || has_switched_last && fork_offsets.iter().any(Option::is_some) {
-                by_topic
-                    .insert(*id, Link { topic_id: *id, peer_topic_id: topic.source_topic_id, fork_offsets });
+            let forks: Vec<_> = topic.partitions.iter().map(MirrorPartition::fork_range).collect();
+            if !by_topic.contains_key(id) || has_switched_last && forks.iter().any(Option::is_some) {
+                by_topic.insert(*id, Link { topic_id: *id, peer_topic_id: topic.source_topic_id, forks });
             }
         }
         let mut status = peer.status(definition, Phase::Fenced);
@@ -244,13 +244,18 @@ impl<'a> Edit<'a> {
                     ));
                 }
                 Some(_) => {
-                    let fork = |index: usize| link.fork_offsets.get(index).copied().flatten();
-                    // A drill does not make a copy more recent.
                     let drilled = own.filter(|_| has_switched_last).and_then(|own| own.topics.get(&topic.id));
-                    let partition = |index: usize| MirrorPartition {
-                        caught_up_ms: drilled.and_then(|topic| topic.partitions.get(index)?.caught_up_ms),
-                        may_be_trimmed: drilled.is_some(),
-                        ..PartitionState::Resyncing(Resync::ToSource(fork(index))).into()
+                    let partition = |index: usize| {
+                        let fork = link.forks.get(index).and_then(Option::as_ref);
+                        let peer_start = fork.map_or(Offset::ZERO, |fork| fork.start);
+                        let before_drill = drilled.and_then(|topic| topic.partitions.get(index));
+                        MirrorPartition {
+                            // A drill does not make a copy more recent.
+                            caught_up_ms: before_drill.and_then(|partition| partition.caught_up_ms),
+                            may_be_trimmed: drilled.is_some(),
+                            kept_below: before_drill.map_or(peer_start, |partition| partition.kept_below),
+                            ..PartitionState::Resyncing(Resync::ToSource(fork.map(|fork| fork.end))).into()
+                        }
                     };
                     self.link(topic, link.peer_topic_id, ROLE_COPY, &partition)?;
                     count += 1;

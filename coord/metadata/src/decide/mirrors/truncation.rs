@@ -6,7 +6,7 @@ use coord_base::error::CoordError;
 use coord_base::security::acl::{AclBinding, PatternType, Permission, ResourceType};
 use coord_base::security::acls::Acls;
 use coord_base::types::LeaderEpoch;
-use storage::TopicIdPartition;
+use storage::{Offset, TopicIdPartition};
 use uuid::Uuid;
 
 use crate::decide::{CreateTopicsOptions, DecideContext, NewTopic, TieringRules, create_topics};
@@ -168,6 +168,7 @@ pub(super) fn on_saved(
         caught_up_ms: times.into_iter().flatten().min().filter(|_| !truncation.restarts),
         replaced_from: partition.replaced_from.into_iter().chain(truncation.replaced_from).min(),
         may_be_trimmed: partition.may_be_trimmed && !truncation.restarts,
+        kept_below: if truncation.restarts { Offset::ZERO } else { partition.kept_below },
     };
     // The state comes first, so that the leader never leads the new epoch with its old log.
     let mut records = vec![

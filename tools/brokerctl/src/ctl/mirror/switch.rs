@@ -109,9 +109,10 @@ pub(super) fn await_completion(
 
 /// `topics` limits a resync.
 fn progress(operation: Operation, mirror: &DescribedMirror<'_>, topics: &[&str]) -> Progress {
+    let is_selected = |topic: &str| topics.is_empty() || topics.contains(&topic);
+    let is_trimmed = mirror.problems.iter().any(|it| it.kind == "trimmed" && is_selected(&it.topic));
     let count = |states: &[&str]| {
-        let selected =
-            mirror.topics.iter().filter(|topic| topics.is_empty() || topics.contains(&&*topic.name));
+        let selected = mirror.topics.iter().filter(|topic| is_selected(&topic.name));
         selected
             .flat_map(|topic| &topic.partitions)
             .filter(|partition| states.contains(&&*partition.state))
@@ -137,6 +138,9 @@ fn progress(operation: Operation, mirror: &DescribedMirror<'_>, topics: &[&str])
         (Operation::Promote, "resuming" | "mirroring") => Progress::Failed("it was canceled".to_owned()),
         (Operation::Failback | Operation::Resync, "mirroring" | "promoting" | "resuming" | "paused") => {
             match (resyncing, diverged) {
+                (0, 0) if is_trimmed && operation == Operation::Resync => {
+                    Progress::Pending("the trimmed partitions to be checked".to_owned())
+                }
                 (0, 0) => Progress::Complete,
                 (0, _) => Progress::Failed(format!("the source differs from {}", partitions(diverged))),
                 _ => Progress::Pending(format!("{} to resync", partitions(resyncing))),
