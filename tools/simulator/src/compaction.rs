@@ -45,11 +45,6 @@ impl CompactionModel {
         kept.iter().for_each(|batch| self.on_committed(batch));
     }
 
-    /// Whether the batch at this offset belongs to an aborted transaction.
-    pub(crate) fn is_aborted(&self, base_offset: Offset) -> bool {
-        self.aborted.contains(&base_offset)
-    }
-
     fn index_keys(&mut self, batch: &StoredBatch) {
         let view = batch.view();
         for record in RecordIter::new(&view, view.payload()).flatten() {

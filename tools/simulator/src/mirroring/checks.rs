@@ -193,9 +193,6 @@ impl<'a> Clusters<'a> {
         let switch = self.own.phase().and_then(Phase::switch);
         let start = self.own.history(id).map_or(Offset::ZERO, |history| history.requested_log_start);
         let open = self.own.transactions.first_open(id, start).filter(|_| switch != Some(Switch::Canceled));
-        // Compaction may have removed it before a resync discarded its abort marker.
-        let compaction = self.own.history(id).and_then(|history| history.compaction.as_ref());
-        let open = open.filter(|start| !compaction.is_some_and(|model| model.is_aborted(*start)));
         ensure(open.is_none(), id, || {
             format!("the copied transaction at {open:?} is open after the switch")
         })?;

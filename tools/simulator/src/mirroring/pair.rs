@@ -4,7 +4,7 @@
 //! its topics become copies, so they go on in a source that has not learned of a failover.
 
 use coord::metadata::mirror::{Phase, Switch};
-use storage::TopicIdPartition;
+use storage::{Offset, TopicIdPartition};
 
 use super::checks::{Checked, Clusters};
 use super::model::Observation;
@@ -283,8 +283,12 @@ impl Pair {
         for id in self.worlds[side].oracle.mirrored_partitions() {
             let clusters = self.clusters(side);
             let source = clusters.other_id(id).and_then(|id| clusters.other.history(id));
-            if let Some(source) = source.filter(|_| clusters.own.is_copy(clusters.own.topic_name(id))) {
-                let start = source.requested_log_start;
+            let copy = clusters.own.mirror().and_then(|mirror| mirror.partition(id));
+            let is_followed = |start: &Offset| {
+                clusters.own.is_copy(clusters.own.topic_name(id))
+                    && copy.is_none_or(|it| it.kept_below < *start)
+            };
+            if let Some(start) = source.map(|source| source.requested_log_start).filter(is_followed) {
                 let own = &mut self.worlds[side].oracle.history_mut(id).requested_log_start;
                 *own = start.max(*own);
             }
