@@ -87,6 +87,8 @@ struct OpenTransaction {
     /// Whether the transaction commits the group's offset in this partition.
     has_offset: bool,
     batches: Vec<Offset>,
+    /// Whether all its records were deleted before a truncation, so that replicas cannot rebuild its state.
+    may_be_forgotten: bool,
 }
 
 #[derive(Debug, Default)]
@@ -171,6 +173,8 @@ impl Transactions {
                 None => return Err("a transactional batch of no known transaction".to_owned()),
             };
             let base_offset = batch.span.base_offset;
+            let is_replaced = |open: &OpenTransaction| open.may_be_forgotten && open.work != work;
+            partition.open.retain(|id, open| *id != producer.id || !is_replaced(open));
             let open = partition.open.entry(producer.id).or_insert_with(|| OpenTransaction {
                 start: base_offset,
                 end: base_offset,
@@ -178,10 +182,12 @@ impl Transactions {
                 work,
                 has_offset,
                 batches: Vec::new(),
+                may_be_forgotten: false,
             });
             open.batches.push(base_offset);
             open.end = batch.span.end_offset;
             open.has_offset |= has_offset;
+            open.may_be_forgotten = false;
             open.work = open.work.or(work);
             if open.producer != producer || work.is_some() && open.work != work {
                 result = Err(format!("{work:?} of {producer:?} is merged into {open:?}"));
@@ -314,11 +320,13 @@ impl Transactions {
     }
 
     /// Replaces a partition's state with that after `batches`, which were checked before.
-    pub(crate) fn rebuild(&mut self, id: TopicIdPartition, batches: &[StoredBatch]) {
+    pub(crate) fn rebuild(&mut self, id: TopicIdPartition, batches: &[StoredBatch], log_start: Offset) {
         let mut rebuilt =
             Transactions { local_generations: Some(BTreeSet::new()), ..Transactions::default() };
         batches.iter().for_each(|batch| drop(rebuilt.on_committed(id, batch)));
-        self.partitions.insert(id, rebuilt.partitions.remove(&id).unwrap_or_default());
+        let mut partition = rebuilt.partitions.remove(&id).unwrap_or_default();
+        partition.open.values_mut().for_each(|open| open.may_be_forgotten = open.end <= log_start);
+        self.partitions.insert(id, partition);
     }
 
     /// Whether the transactional batch at `offset` was committed, or `None` if it has no marker.

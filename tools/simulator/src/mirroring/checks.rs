@@ -177,7 +177,7 @@ impl<'a> Clusters<'a> {
             logs.filter_map(|log| Some(log.last()?.span.end_offset)).fold(end(self.own, id), Offset::max);
         ensure(offset <= end.0, id, || format!("{key:?} gets offset {offset}, but the log ends at {end}"))?;
         // A failover does not wait for a coordinator without a leader, whose log may end with a copied offset.
-        let is_failover = self.own.phase().and_then(Phase::switch) == Some(Switch::Failover);
+        let is_failover = self.own.mirroring.as_ref().is_some_and(|model| model.has_failed_over);
         ensure(is_failover || self.own.is_copy(&key.1), id, || {
             format!("{key:?} gets offset {offset} although it is no copy")
         })?;

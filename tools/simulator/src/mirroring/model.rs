@@ -8,7 +8,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use coord::config::{MIRROR_ROLE, ROLE_COPY};
 use coord::coordinator::CoordinatorRecord;
 use coord::group::GroupRecord;
-use coord::metadata::mirror::{Mirror, MirrorChange, MirrorRecord, PartitionState, Phase, Truncation};
+use coord::metadata::mirror::{
+    Mirror, MirrorChange, MirrorRecord, PartitionState, Phase, Switch, Truncation,
+};
 use coord::metadata::{MetadataImage, MetadataRecord};
 use coord::mirror::DIVERGED_SUFFIX;
 use coord::types::BrokerId;
@@ -41,6 +43,8 @@ pub(crate) struct MirrorModel {
     pub(super) pending_losses: BTreeMap<TopicIdPartition, LeaderEpoch>,
     /// The phase after the previous metadata entry.
     phase: Option<Phase>,
+    /// Whether this cluster's latest switch was a failover without a cut.
+    pub(super) has_failed_over: bool,
     /// What has yet to be checked against the other cluster.
     pub(super) observations: Vec<Observation>,
 }
@@ -78,6 +82,7 @@ impl MirrorModel {
             max_offsets: BTreeMap::new(),
             pending_losses: BTreeMap::new(),
             phase: None,
+            has_failed_over: false,
             observations: Vec::new(),
         }
     }
@@ -207,6 +212,9 @@ impl Oracle {
             }
         }
         let phase = self.phase();
+        if let Some(switch) = phase.and_then(Phase::switch).filter(|switch| *switch != Switch::Canceled) {
+            self.model().has_failed_over = switch == Switch::Failover;
+        }
         if std::mem::replace(&mut self.model().phase, phase) != phase
             && matches!(phase, Some(Phase::Stopped(_)))
         {
@@ -301,7 +309,8 @@ impl Oracle {
             compaction.rewind(&history.committed, end);
         }
         let batches = history.committed.clone();
-        self.transactions.rebuild(id, &batches);
+        let start = history.requested_log_start;
+        self.transactions.rebuild(id, &batches, start);
         self.model().observations.push(Observation::Rewound);
     }
 
