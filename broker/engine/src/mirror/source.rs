@@ -204,6 +204,8 @@ pub struct PeerTopic {
     /// Its id in the cluster that the source has mirrored.
     pub source_topic_id: Uuid,
     pub is_writable: bool,
-    /// Each partition's offsets at its fork.
-    pub forks: Vec<Option<std::ops::Range<Offset>>>,
+    /// Each partition's fork offset.
+    pub forks: Vec<Option<Offset>>,
+    /// Each partition's log start offset when the source took over.
+    pub log_starts: Vec<Option<Offset>>,
 }

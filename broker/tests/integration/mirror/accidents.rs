@@ -8,7 +8,7 @@ use crate::tiering::Bucket;
 
 /// Waits for a problem of the mirror, and asserts that it fails the health check.
 #[track_caller]
-fn await_unhealthy(broker: &RunningBroker, kind: &str) -> String {
+pub(super) fn await_unhealthy(broker: &RunningBroker, kind: &str) -> String {
     let mut message = String::new();
     // The message may still gain details.
     wait_until(|| {
@@ -199,49 +199,6 @@ fn a_topic_belongs_to_one_mirror_and_a_local_topic_to_none() {
     await_copied(&target, &source, "t");
     assert_eq!(run(&target, "consume t"), numbers(1..=4));
     assert_eq!(run(&target, "consume local"), format!("{}\n", target.kafka));
-}
-
-#[test]
-fn records_that_a_drill_has_deleted_are_copied_again_before_a_promotion() {
-    let (east, west) = mirrored_pair();
-    run(&west, "mirror failover dr --keep-source --wait 45");
-    run(&west, "records delete t --before 2 --execute");
-    run(&west, "mirror failback dr --wait 45");
-    assert_has(&await_unhealthy(&west, "trimmed"), &["'brokerctl mirror resync dr'"]);
-    assert_has(&error_of(&west, "mirror promote dr"), &["would lose records of t"]);
-    run(&west, "mirror pause dr");
-    assert_has(&error_of(&west, "cluster --check"), &["during a drill"]);
-    run(&west, "mirror resume dr");
-
-    assert!(!run(&west, "mirror resync dr --wait 45").contains("during a drill"));
-    wait_until(|| try_brokerctl(&west, "consume t", "").is_ok_and(|text| text == numbers(1..=3)));
-    wait_until(|| try_brokerctl(&west, "cluster --check", "").is_ok());
-    run(&west, &format!("mirror promote dr --reverse-from {} --wait 45", west.kafka));
-    await_state(&east, "mirroring");
-    assert_eq!([&east, &west].map(|site| run(site, "consume t")), [numbers(1..=3), numbers(1..=3)]);
-}
-
-#[test]
-fn a_failback_keeps_the_records_that_the_other_cluster_lacked_when_it_took_over() {
-    let (east, west) = mirrored_pair();
-    run(&west, "mirror failover dr --keep-source --wait 45");
-    run(&west, "records delete t --before 1 --execute");
-    run(&west, "mirror failback dr --wait 45");
-    await_problem(&west, "trimmed");
-    assert_has(&run(&west, "mirror failover dr --wait 45"), &["The source keeps them"]);
-    await_state(&east, "fenced");
-    let fail_back_ms = now_ms();
-    run(&east, &format!("mirror failback dr --from {} --wait 45", west.kafka));
-    assert_has(&await_problem(&east, "notice"), &["kept here"]);
-    // Deletions follow each cut within a second, and cuts are further apart.
-    await_cut(&east, fail_back_ms);
-    let produce_ms = now_ms();
-    brokerctl(&west, "produce t", "4\n");
-    await_cut(&east, produce_ms);
-    assert_eq!(run(&east, "consume t"), numbers(1..=4));
-
-    run(&west, "records delete t --before 2 --execute");
-    wait_until(|| try_brokerctl(&east, "consume t", "").is_ok_and(|text| text == numbers(3..=4)));
 }
 
 #[test]

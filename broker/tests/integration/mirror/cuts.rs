@@ -227,7 +227,10 @@ fn a_standby_follows_the_restore_points_in_a_bucket() {
     }
 
     source.restart();
+    run(&source, &format!("mirror failback dr --from {} --wait 45", target.kafka));
+    brokerctl(&target, "produce old", "copied back\n");
+    await_copied(&source, &target, "old");
     run(&source, "topic create later --config remote.storage.enable=true");
     brokerctl(&source, "produce later", "unnoticed\n");
-    wait_until(|| await_problem(&target, "both_writable").contains("later"));
+    wait_until(|| await_problem(&target, "both_writable").contains("records of topic later that"));
 }

@@ -4,6 +4,7 @@
 mod accidents;
 mod commands;
 mod cuts;
+mod deletions;
 mod monitoring;
 mod records;
 mod resync;

@@ -100,6 +100,23 @@ fn revocations_and_quotas_reach_the_former_source_after_a_promotion() {
 }
 
 #[test]
+fn a_failback_warns_of_grants_that_were_revoked_during_a_drill() {
+    let (east, west) = (Site::start(&AUTHORIZER), Site::start(&AUTHORIZER));
+    run(&east, "topic create orders");
+    for user in ["ann", "bob"] {
+        run(&east, &format!("acl add User:{user} --topic orders --operation read"));
+    }
+    create(&west, &east, "");
+    wait_until(|| acls(&west).len() == 2 && try_brokerctl(&west, "topic describe orders", "").is_ok());
+    run(&west, "mirror failover dr --keep-source --wait 45");
+    run(&east, "acl remove User:bob --topic orders --operation read");
+    run(&west, "mirror failover dr --wait 45");
+    await_state(&east, "fenced");
+    let output = run(&east, &format!("mirror failback dr --from {} --dry-run", west.kafka));
+    assert!(output.contains("revoked here (1, ") && output.contains("User:bob"), "{output}");
+}
+
+#[test]
 fn copied_grants_open_neither_local_topics_nor_the_saved_records_of_another_topic() {
     let (source, target) = (Site::start(&AUTHORIZER), Site::start(&AUTHORIZER));
     run(&source, "topic create orders");

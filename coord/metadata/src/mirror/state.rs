@@ -1,7 +1,5 @@
 //! The states of a mirror and of its partitions. Any controller can complete a switch from them.
 
-use std::ops::Range;
-
 use storage::{LeaderEpoch, Offset, wire_enum, wire_struct};
 
 use super::Definition;
@@ -109,10 +107,10 @@ pub struct MirrorPartition {
     /// The offset from which a resync has replaced records, until no group offset exceeds it.
     pub replaced_from: Option<Offset>,
     /// Whether the log was writable while the source stayed in use, as in a drill. The source may then have
-    /// records that were deleted here.
+    /// records that were deleted or compacted here. It outlasts switches, and ends when the log is copied again.
     pub may_be_trimmed: bool,
-    /// After a failback: the source's log start offset when it took over. This cluster has not deleted the
-    /// earlier records that it still has, so they stay until the source deletes later ones.
+    /// After a failback: the source's log start offset when it took over, or else at the failback. This cluster
+    /// has not deleted the earlier records that it still has, so they stay until the source deletes later ones.
     pub kept_below: Offset,
 }
 wire_struct!(MirrorPartition: state, source_epochs, caught_up_ms, replaced_from, may_be_trimmed, kept_below);
@@ -210,8 +208,8 @@ impl Truncation {
 pub struct Fork {
     /// No record from here on is a copy. After a leader change, local markers may precede it.
     pub offset: Offset,
-    /// The log start offset at that time.
-    pub log_start: Offset,
+    /// The log start offset when the cluster took over. `None` if a drill may have deleted records before.
+    pub log_start: Option<Offset>,
     /// The source's last known high watermark.
     pub source_end: Option<Offset>,
     pub aborted_transactions: u32,
@@ -224,7 +222,7 @@ impl Fork {
     /// For the partitions of a fenced topic, whose fork only the peer knows.
     pub const UNKNOWN: Fork = Fork {
         offset: Offset(-1),
-        log_start: Offset::ZERO,
+        log_start: None,
         source_end: None,
         aborted_transactions: 0,
         is_diverged: false,
@@ -247,11 +245,6 @@ impl MirrorPartition {
 
     pub fn fork_offset(&self) -> Option<Offset> {
         self.fork().map(|fork| fork.offset)
-    }
-
-    /// The offsets that the log had at its fork.
-    pub fn fork_range(&self) -> Option<Range<Offset>> {
-        self.fork().map(|fork| fork.log_start..fork.offset)
     }
 
     /// The source epoch of the copied record at `offset`, if it is still known.

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 
 use coord::CoordError;
-use coord::metadata::decide::mirrors::{Command, Failback, Link, Outcome, Peer, PeerSwitch, alter_mirror};
+use coord::metadata::decide::mirrors::{Command, Link, Outcome, Peer, alter_mirror};
 use coord::metadata::mirror::{
     Definition, Mirror, Phase, Problem, ProblemKind, SourceLocation, Switch, summarize, topics_text,
 };
@@ -14,6 +14,7 @@ use futures::future::LocalBoxFuture;
 use protocol::ErrorCode;
 use protocol::messages::{AlterMirrorRequest, AlterMirrorResponse};
 
+use super::failback;
 use crate::controller::ControllerError;
 use crate::controller::commands::submit;
 use crate::mirror::source::{PeerMirror, Source, SourceCluster, SourceError};
@@ -24,10 +25,10 @@ const SOURCE_TIMEOUT_TICKS: u32 = 26;
 /// The timeout of a check whose result is optional.
 const PROBE_TIMEOUT_TICKS: u32 = 3;
 
-type Settings = [(String, String)];
+pub(super) type Settings = [(String, String)];
 
 /// Drops the source's error code, which would be mistaken for this cluster's.
-fn unusable(error: SourceError) -> CoordError {
+pub(super) fn unusable(error: SourceError) -> CoordError {
     CoordError::InvalidConfig(format!("Cannot use the source: {error}"))
 }
 
@@ -94,7 +95,7 @@ async fn prepare<H: MirrorHost>(
         let warning = |problem: &Problem| match problem.kind {
             ProblemKind::Sync | ProblemKind::TopicSkipped => Some(problem.message.clone()),
             ProblemKind::Trimmed => Some(format!(
-                "Topic {} lacks records that were deleted here during a drill. The source keeps them.",
+                "Topic {} lacks records that were removed here during a drill. The source keeps them.",
                 problem.topic
             )),
             _ => None,
@@ -128,7 +129,7 @@ async fn prepare<H: MirrorHost>(
             keeps_source: request.keeps_source,
             min_generation,
         },
-        "failback" => Command::Failback(failback(host, name, own, &settings, found).await?),
+        "failback" => Command::Failback(failback::prepare(host, name, own, &settings, found).await?),
         "resync" => Command::Resync(request.topics.iter().map(|topic| topic.name.to_string()).collect()),
         "delete" => Command::Delete,
         "fence" => {
@@ -152,18 +153,18 @@ pub(super) fn cluster_id(host: &impl MirrorHost) -> String {
     protocol::uuid_text(host.image().cluster_id())
 }
 
-fn define(base: &Definition, settings: &Settings) -> Result<Definition, CoordError> {
+pub(super) fn define(base: &Definition, settings: &Settings) -> Result<Definition, CoordError> {
     let definition = base.with_settings(settings)?;
     selection(&definition).map(|_| definition)
 }
 
-fn selection(definition: &Definition) -> Result<Selection, CoordError> {
+pub(super) fn selection(definition: &Definition) -> Result<Selection, CoordError> {
     Selection::new(definition)
         .map_err(|reason| CoordError::InvalidConfig(format!("Invalid pattern {reason}")))
 }
 
 /// Connects to a source, and checks that it is another cluster.
-async fn connect<H: MirrorHost>(
+pub(super) async fn connect<H: MirrorHost>(
     host: &Rc<H>,
     definition: &Definition,
     pinned_id: Option<&str>,
@@ -194,7 +195,7 @@ fn check_cluster_id(cluster: &SourceCluster, pinned_id: &str) -> Result<(), Coor
 }
 
 /// The other cluster, with what its `mirror` of this one knows.
-fn peer(host: &impl MirrorHost, cluster: &SourceCluster, mirror: Option<&PeerMirror>) -> Peer {
+pub(super) fn peer(host: &impl MirrorHost, cluster: &SourceCluster, mirror: Option<&PeerMirror>) -> Peer {
     let new_key = ProducerIdMap::new(&cluster.cluster_id, &cluster_id(host)).0;
     Peer {
         cluster_id: cluster.cluster_id.clone(),
@@ -312,70 +313,6 @@ async fn check_reverse<H: MirrorHost>(
     Ok(())
 }
 
-async fn failback<H: MirrorHost>(
-    host: &Rc<H>,
-    name: &str,
-    own: Option<&Mirror>,
-    settings: &Settings,
-    found: &mut Outcome,
-) -> Result<Failback, CoordError> {
-    let status = own.map(|own| &own.status);
-    let mut definition =
-        define(status.map_or(&Definition::selecting_all(), |own| &own.definition), settings)?;
-    let (source, cluster) = connect(host, &definition, status.map(|own| &*own.source_cluster_id)).await?;
-    let mirror = match source.peer_mirror(name.to_owned(), true).await {
-        Err(SourceError::Unsupported(_)) => None,
-        mirror => mirror.map_err(unusable)?,
-    };
-    // A restore changes a cluster's id, but not those of its topics.
-    let mirror = mirror.filter(|mirror| {
-        mirror.source_cluster_id == cluster_id(&**host)
-            || mirror.topics.iter().any(|topic| host.image().topic_by_id(topic.source_topic_id).is_some())
-    });
-    if let (None, Some(mirror)) = (own, &mirror) {
-        definition =
-            define(&Definition::selecting_all().with_settings(&mirror.settings)?.reversed(), settings)?;
-    }
-    let mut peer = peer(&**host, &cluster, mirror.as_ref());
-    peer.producer_id_key = status.map_or(peer.producer_id_key, |own| own.producer_id_key);
-    let peer_switch = match &mirror {
-        None => PeerSwitch::NoMirror,
-        Some(mirror) if is_stopped(mirror) => {
-            let is_failover =
-                [Switch::Failover, Switch::ConsistentFailover].map(Switch::name).contains(&&*mirror.switch);
-            if is_failover && mirror.keeps_source { PeerSwitch::KeepsSource } else { PeerSwitch::Stopped }
-        }
-        Some(_) => PeerSwitch::NotStopped,
-    };
-    let (topics, copied) = mirror.map_or_else(Default::default, |mirror| (mirror.topics, mirror.copied));
-    let (image, selection) = (host.image(), selection(&definition)?);
-    let mut linked: BTreeSet<_> = topics.iter().map(|topic| topic.source_topic_id).collect();
-    linked.extend(own.iter().flat_map(|own| own.topics.keys()));
-    let unlinked = image
-        .topics()
-        .filter(|it| !linked.contains(&it.id) && selection.includes_topic(&it.name, it.is_internal()));
-    if let names @ [_, ..] = &unlinked.map(|topic| &*topic.name).collect::<Vec<_>>()[..] {
-        found.warnings.push(format!(
-            "The other cluster has no copy of {}, which stay unchanged and writable here.",
-            topics_text(names)
-        ));
-    }
-    let links = topics.into_iter().map(|topic| Link {
-        topic_id: topic.source_topic_id,
-        peer_topic_id: topic.topic_id,
-        forks: topic.forks,
-    });
-    Ok(Failback {
-        own_generation: status.map(|own| own.generation),
-        definition,
-        peer,
-        peer_switch,
-        links: links.collect(),
-        copied,
-        partition_counts: cluster.topics.iter().map(|topic| (topic.id, topic.leaders.len())).collect(),
-    })
-}
-
-fn is_stopped(mirror: &PeerMirror) -> bool {
+pub(super) fn is_stopped(mirror: &PeerMirror) -> bool {
     mirror.state == Phase::Stopped(Switch::Failover).name()
 }

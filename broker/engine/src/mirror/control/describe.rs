@@ -127,7 +127,7 @@ fn described_partition(
         end_offset: number(status.map(|status| status.high_watermark)),
         source_end_offset: number(source_end),
         fork_offset: number(partition.fork_offset()),
-        fork_log_start_offset: number(fork.map(|fork| fork.log_start)),
+        fork_log_start_offset: number(fork.and_then(|fork| fork.log_start)),
         aborted_transactions: fork.map_or(0, |fork| fork.aborted_transactions as i32),
         ..Default::default()
     }
@@ -135,17 +135,13 @@ fn described_partition(
 
 impl From<&DescribedMirror<'_>> for PeerMirror {
     fn from(mirror: &DescribedMirror<'_>) -> Self {
+        let known = |offset: i64| (offset >= 0).then_some(Offset(offset));
         let topics = mirror.topics.iter().map(|topic| PeerTopic {
             topic_id: topic.topic_id,
             source_topic_id: topic.source_topic_id,
             is_writable: topic.is_writable,
-            forks: topic
-                .partitions
-                .iter()
-                .map(|it| {
-                    (it.fork_offset >= 0).then_some(Offset(it.fork_log_start_offset)..Offset(it.fork_offset))
-                })
-                .collect(),
+            forks: topic.partitions.iter().map(|it| known(it.fork_offset)).collect(),
+            log_starts: topic.partitions.iter().map(|it| known(it.fork_log_start_offset)).collect(),
         });
         PeerMirror {
             state: mirror.state.to_string(),

@@ -11,6 +11,7 @@
 mod alter;
 mod describe;
 mod driver;
+mod failback;
 mod follow;
 mod peer;
 mod promote;

@@ -8,7 +8,7 @@ use coord::metadata::decide::mirrors::Progress;
 use coord::metadata::health::ProblemKind as HealthKind;
 use coord::metadata::mirror::{Cut, CutEnd, Mirror, Problem, ProblemKind};
 use coord::mirror::PendingCut;
-use storage::{Offset, PartitionId, TopicIdPartition};
+use storage::{PartitionId, TopicIdPartition};
 
 use super::driver::{Check, Driver, source_problem};
 use super::follow::Passes;
@@ -194,7 +194,7 @@ impl<H: MirrorHost> Driver<H> {
                 offset: range.high_watermark,
                 leader_epoch,
                 is_final: range.last_stable_offset == range.high_watermark,
-                log_start: Offset::ZERO,
+                log_start: range.log_start_offset,
             }));
         }
         Ok(Cut { time_ms: self.host.wall_clock_ms().0, ends, ..Cut::default() })

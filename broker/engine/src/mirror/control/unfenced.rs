@@ -2,8 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use coord::config::{MIRROR_ROLE, ROLE_COPY};
 use coord::metadata::mirror::{Cut, CutEnd, Mirror, MirrorPartition, PartitionState, topics_text};
-use coord::mirror::Selection;
+use coord::mirror::{Selection, SourceConfig};
 use storage::{Offset, PartitionId, TopicIdPartition};
 use uuid::Uuid;
 
@@ -27,9 +28,9 @@ impl<H: MirrorHost> Driver<H> {
         topics.retain(|it| copies.contains_key(&it.id) || selection.includes_topic(&it.name, it.is_internal));
         let cut = self.observe_topics(&topics).await?;
         let replaced = self.find_lost_tails(&topics, &copies, &cut).await?;
-        if !replaced.is_empty() {
-            let names = topics.iter().filter(|topic| replaced.contains(&topic.id)).map(|topic| &*topic.name);
-            return Ok(Some(self.replaced_text(&names.collect::<Vec<_>>())));
+        let replaced = topics.iter().filter(|topic| replaced.contains(&topic.id));
+        if let names @ [_, ..] = &self.without_copies(replaced).await?[..] {
+            return Ok(Some(self.replaced_text(names)));
         }
         let grown = topics.iter().filter(|topic| {
             let fork = |index: usize| match copies.get(&topic.id).and_then(|partitions| partitions.get(index))
@@ -42,7 +43,7 @@ impl<H: MirrorHost> Driver<H> {
                 *end != CutEnd::UNKNOWN && fork(index).is_some_and(|fork| fork < end.offset)
             })
         });
-        let names: Vec<_> = grown.map(|topic| &*topic.name).collect();
+        let names = self.without_copies(grown).await?;
         Ok((!names.is_empty()).then(|| {
             format!(
                 "The former source cannot be fenced, and has records of {} that this cluster lacks. Stop its producers, copy what you need from the fork offsets in 'brokerctl mirror describe {1} --verbose', and run 'brokerctl mirror delete {1}'.",
@@ -50,6 +51,23 @@ impl<H: MirrorHost> Driver<H> {
                 self.name
             )
         }))
+    }
+
+    /// The names of the topics that are not copies, as they are after a failback of a bucket's cluster.
+    async fn without_copies<'a>(
+        &self,
+        topics: impl Iterator<Item = &'a SourceTopic>,
+    ) -> Result<Vec<&'a str>, SourceError> {
+        let mut names: Vec<_> = topics.map(|topic| &*topic.name).collect();
+        if names.is_empty() {
+            return Ok(names);
+        }
+        let configs = self.source.topic_configs(names.iter().map(|name| (*name).to_owned()).collect()).await;
+        let is_copy =
+            |config: &SourceConfig| config.name == MIRROR_ROLE && config.value.as_deref() == Some(ROLE_COPY);
+        let mut configs = configs?.into_iter();
+        names.retain(|_| !configs.next().and_then(Result::ok).is_some_and(|topic| topic.iter().any(is_copy)));
+        Ok(names)
     }
 
     /// The topics in which the source's log, or the epoch of the last copied record, ends before a fork.

@@ -8,7 +8,8 @@ use coord::metadata::mirror::{Divergence, Mirror, MirrorPartition, PartitionStat
 use coord::mirror::PartitionStatus;
 use protocol::ErrorCode;
 use storage::config::WriteAccess;
-use storage::{LeaderEpoch, MonotonicMs, Offset, TopicIdPartition};
+use storage::disk::Disk;
+use storage::{LeaderEpoch, MonotonicMs, Offset, PartitionLog, TopicIdPartition};
 
 use super::ticks_ms;
 use crate::data::leader_log::LeaderLog;
@@ -131,10 +132,10 @@ impl Partition {
 
     pub(super) fn status(&self, host: &impl MirrorHost) -> Option<PartitionStatus> {
         let MirrorPartition { may_be_trimmed, kept_below, .. } = *self.state(&host.image())?.1;
-        let offsets = host.store().partition(&self.id)?.offsets();
-        let is_trimmed = may_be_trimmed
-            && self.source_end.get().is_some()
-            && self.source_start.get() < offsets.log_start_offset;
+        let log = host.store().partition(&self.id)?;
+        let offsets = log.offsets();
+        let is_trimmed =
+            may_be_trimmed && self.source_end.get().is_some() && lacks_records(&log, self.source_start.get());
         let is_recent =
             |time_ms: &MonotonicMs| host.now_ms() - *time_ms < ticks_ms(host, MISSED_NOTICE_TICKS);
         let missed = self.missed_ms.get().filter(is_recent).map(|_| {
@@ -158,4 +159,10 @@ impl Partition {
             problem: self.problem.borrow().clone().or(missed).or(kept),
         })
     }
+}
+
+/// Whether a copy starts after its source, or was compacted although the source's topic is not.
+pub(in crate::mirror) fn lacks_records<D: Disk>(log: &PartitionLog<D>, source_start: Offset) -> bool {
+    source_start < log.offsets().log_start_offset
+        || !log.config().cleanup_compact && source_start < log.clean_end()
 }

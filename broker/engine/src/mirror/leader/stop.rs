@@ -13,6 +13,7 @@ use super::append::{append_marker, fill, open_transactions};
 use super::partition::Partition;
 use super::reports;
 use crate::mirror::MirrorHost;
+use crate::replication::log_start;
 
 /// Runs until the metadata shows that the partition has stopped.
 pub(super) async fn run<H: MirrorHost>(host: Rc<H>, partition: Rc<Partition>) {
@@ -34,6 +35,7 @@ async fn attempt<H: MirrorHost>(
     partition: &Partition,
     fork: &mut Option<Fork>,
 ) -> Result<(), Problem> {
+    apply_final_deletions(host, partition).await?;
     if !host.store().has_capacity() && !open_transactions(&partition.log(&**host)?).is_empty() {
         host.store().wait_for_capacity().await;
     }
@@ -49,6 +51,24 @@ async fn attempt<H: MirrorHost>(
         host.store().all_durable().await.map_err(|error| partition.append_problem(error))?;
     }
     reports::send(&**host, partition, LeaderEvent::Stopped(fork));
+    Ok(())
+}
+
+/// Advances the log start to that of a promotion's final cut, because a copy follows deletions with a delay.
+async fn apply_final_deletions<H: MirrorHost>(host: &Rc<H>, partition: &Partition) -> Result<(), Problem> {
+    let start = partition.state(&host.image()).and_then(|(mirror, state)| {
+        let cut = mirror.cut.as_ref().filter(|_| mirror.status.phase == Phase::Stopping(Switch::Promote))?;
+        let start = cut.end(partition.source_id)?.log_start;
+        (state.state == PartitionState::Copying && start > state.kept_below).then_some(start)
+    });
+    let Some(start) = start else { return Ok(()) };
+    let log = partition.log(&**host)?.log().clone();
+    if log.offsets().log_start_offset < start {
+        let deleted = crate::remote::delete_records(host, &log, start).await;
+        let start = deleted.map_err(|code| partition.append_problem(code))?;
+        // The call informs the followers. If a leader change overtakes it, the records stay.
+        drop(log_start::on_records_deleted(host, &partition.id, start));
+    }
     Ok(())
 }
 
@@ -70,7 +90,7 @@ fn end_transactions<H: MirrorHost>(
     let is_diverged = matches!(state.state, PartitionState::Diverged(Divergence::Records(_)));
     let fork = fork.get_or_insert(Fork {
         offset: log.log().offsets().log_end_offset,
-        log_start: log.log().offsets().log_start_offset,
+        log_start: Some(log.log().offsets().log_start_offset),
         source_end: partition.source_end.get().filter(|_| state.state == PartitionState::Copying),
         aborted_transactions: 0,
         is_diverged,

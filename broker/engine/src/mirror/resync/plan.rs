@@ -12,6 +12,7 @@ use storage::{Offset, TopicIdPartition};
 use super::reader::READ_BYTES;
 use super::transactions::OpenTransactions;
 use super::{Attempt, MirrorHost, ResyncError};
+use crate::mirror::leader::lacks_records;
 use crate::mirror::source::{FetchPosition, FetchSession, Source, SourceError, SourceFetch};
 
 /// The offsets in the first step of a backward search. Each further step is larger.
@@ -41,19 +42,19 @@ impl<H: MirrorHost> Attempt<H> {
             Resync::ToCut(offset) => offset,
             Resync::ToSource(limit) => {
                 // A failback, which has a limit, does not copy a whole log again without an operator's decision.
-                let needs_start = limit.is_none() && self.partition.may_be_trimmed;
-                self.find_common_end(limit.unwrap_or(log_end).min(log_end), needs_start, source).await?
+                let needs_all = limit.is_none() && self.partition.may_be_trimmed;
+                self.find_common_end(limit.unwrap_or(log_end).min(log_end), needs_all, source).await?
             }
         };
         Ok((end < log_end).then_some(end))
     }
 
     /// The end of the last batch below `limit` up to which the source confirms the log, or 0. With
-    /// `needs_start`, also 0 if the source has earlier records.
+    /// `needs_all`, also 0 if the log lacks records of the source.
     async fn find_common_end(
         &self,
         limit: Offset,
-        needs_start: bool,
+        needs_all: bool,
         source: &dyn Source,
     ) -> Result<Offset, ResyncError> {
         if limit == Offset::ZERO {
@@ -66,7 +67,7 @@ impl<H: MirrorHost> Attempt<H> {
         let (leader, current_leader_epoch) = source_leader(source, id).await?;
         let range = source.log_ranges(vec![id]).await?.pop().unwrap_or(Err(ErrorCode::UNKNOWN_SERVER_ERROR));
         let (range, log_start) = (range.map_err(rejected)?, self.log.exact_log_start_offset()?);
-        if needs_start && range.log_start_offset < log_start {
+        if needs_all && lacks_records(&self.log, range.log_start_offset) {
             return Ok(Offset::ZERO);
         }
         let (floor, mut limit) = (log_start.max(range.log_start_offset), limit.min(range.high_watermark));

@@ -5,12 +5,11 @@
 //! unfence has no effect.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::Range;
 use std::sync::Arc;
 
 use coord_base::config::{ROLE_COPY, ROLE_FENCED};
 use coord_base::error::CoordError;
-use storage::Offset;
+use storage::{Offset, PartitionId, TopicIdPartition};
 use uuid::Uuid;
 
 use super::commands::wrong_phase;
@@ -50,8 +49,8 @@ impl Peer {
 pub struct Link {
     pub topic_id: Uuid,
     pub peer_topic_id: Uuid,
-    /// Each partition's [offsets at its fork](MirrorPartition::fork_range), as far as they are known.
-    pub forks: Vec<Option<Range<Offset>>>,
+    /// Each partition's [fork offset](MirrorPartition::fork_offset), as far as it is known.
+    pub forks: Vec<Option<Offset>>,
 }
 
 /// How far the other cluster's mirror has switched.
@@ -75,6 +74,8 @@ pub struct Failback {
     pub links: Vec<Link>,
     /// The partition counts of the other cluster's topics.
     pub partition_counts: BTreeMap<Uuid, usize>,
+    /// The log start offsets of the other cluster's partitions when it took over, or else the current ones.
+    pub log_starts: BTreeMap<TopicIdPartition, Offset>,
     /// The ACLs and quotas that the peer has copied from this cluster.
     pub copied: Vec<CopiedEntry>,
 }
@@ -120,6 +121,12 @@ impl<'a> Edit<'a> {
             self.records.push(MirrorChange::Topic(topic.id, None).record(&other.name));
         }
         self.set_role(topic.id, Some(role));
+        let earlier = self.mirror().and_then(|mirror| mirror.topics.get(&topic.id));
+        let partition = |index| {
+            let (mut new, old) = (partition(index), earlier.and_then(|link| link.partitions.get(index)));
+            new.may_be_trimmed |= old.is_some_and(|old| old.may_be_trimmed);
+            new
+        };
         let partitions = (0..topic.partitions.len()).map(partition).collect();
         let link = Arc::new(MirrorTopic { source_topic_id, partitions });
         if self.mirror().and_then(|mirror| mirror.topics.get(&topic.id)) != Some(&link) {
@@ -217,13 +224,14 @@ impl<'a> Edit<'a> {
             return self.update(mirror, failback.definition, failback.peer.cluster_id);
         }
         check_direction(own, name, &failback)?;
-        let Failback { definition, peer, links, partition_counts, copied, .. } = failback;
+        let Failback { definition, peer, links, partition_counts, log_starts, copied, .. } = failback;
         let mut by_topic: BTreeMap<Uuid, Link> =
             links.into_iter().map(|link| (link.topic_id, link)).collect();
         // The forks of the latest switch apply.
-        let has_switched_last = own.is_some_and(|own| own.status.generation > peer.generation);
+        let has_switched_last = own
+            .is_some_and(|own| own.status.generation > peer.generation && own.status.phase != Phase::Fenced);
         for (id, topic) in own.iter().flat_map(|own| &own.topics) {
-            let forks: Vec<_> = topic.partitions.iter().map(MirrorPartition::fork_range).collect();
+            let forks: Vec<_> = topic.partitions.iter().map(MirrorPartition::fork_offset).collect();
             if !by_topic.contains_key(id) || has_switched_last && forks.iter().any(Option::is_some) {
                 by_topic.insert(*id, Link { topic_id: *id, peer_topic_id: topic.source_topic_id, forks });
             }
@@ -245,19 +253,9 @@ impl<'a> Edit<'a> {
                 }
                 Some(_) => {
                     let drilled = own.filter(|_| has_switched_last).and_then(|own| own.topics.get(&topic.id));
-                    let partition = |index: usize| {
-                        let fork = link.forks.get(index).and_then(Option::as_ref);
-                        let peer_start = fork.map_or(Offset::ZERO, |fork| fork.start);
-                        let before_drill = drilled.and_then(|topic| topic.partitions.get(index));
-                        MirrorPartition {
-                            // A drill does not make a copy more recent.
-                            caught_up_ms: before_drill.and_then(|partition| partition.caught_up_ms),
-                            may_be_trimmed: drilled.is_some(),
-                            kept_below: before_drill.map_or(peer_start, |partition| partition.kept_below),
-                            ..PartitionState::Resyncing(Resync::ToSource(fork.map(|fork| fork.end))).into()
-                        }
-                    };
-                    self.link(topic, link.peer_topic_id, ROLE_COPY, &partition)?;
+                    let partitions =
+                        resyncing_partitions(topic, link, drilled.map(Arc::as_ref), &log_starts)?;
+                    self.link(topic, link.peer_topic_id, ROLE_COPY, &|index| partitions[index].clone())?;
                     count += 1;
                 }
                 None => {
@@ -298,6 +296,34 @@ impl<'a> Edit<'a> {
             }
         }
     }
+}
+
+/// The partitions of a topic at the start of a failback. `drilled` is their state in the drill that it ends.
+fn resyncing_partitions(
+    topic: &TopicImage,
+    link: &Link,
+    drilled: Option<&MirrorTopic>,
+    log_starts: &BTreeMap<TopicIdPartition, Offset>,
+) -> Result<Vec<MirrorPartition>, CoordError> {
+    let partition = |index: usize| {
+        let before_drill = drilled.and_then(|topic| topic.partitions.get(index));
+        let peer_id = TopicIdPartition::new(link.peer_topic_id, PartitionId(index as i32));
+        let kept_below = before_drill.map(|it| it.kept_below).or(log_starts.get(&peer_id).copied());
+        let Some(kept_below) = kept_below else {
+            return invalid(format!(
+                "The other cluster does not report the log start offset of partition {index} of {}, which decides the records that are kept here. Try again when that partition is available.",
+                topic.name
+            ));
+        };
+        Ok(MirrorPartition {
+            // A drill does not make a copy more recent.
+            caught_up_ms: before_drill.and_then(|partition| partition.caught_up_ms),
+            may_be_trimmed: drilled.is_some(),
+            kept_below,
+            ..PartitionState::Resyncing(Resync::ToSource(link.forks.get(index).copied().flatten())).into()
+        })
+    };
+    (0..topic.partitions.len()).map(partition).collect()
 }
 
 /// Checks that the other cluster is the one that should accept producers.

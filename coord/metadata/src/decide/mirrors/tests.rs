@@ -2,7 +2,7 @@
 
 use coord_base::config::{ROLE_COPY, ROLE_FENCED};
 use coord_base::types::BrokerId;
-use storage::{PartitionId, TopicIdPartition};
+use storage::{Offset, PartitionId, TopicIdPartition};
 
 use super::*;
 use crate::PartitionImage;
@@ -46,6 +46,7 @@ impl Cluster {
             peer_switch,
             links: links(),
             partition_counts: [(PEER_TOPIC, 1)].into(),
+            log_starts: [(TopicIdPartition::new(PEER_TOPIC, PartitionId(0)), Offset(4))].into(),
             copied: Vec::new(),
         }))
     }
@@ -119,6 +120,15 @@ fn the_end_of_a_drill_keeps_the_age_of_the_copy() {
 
     west.fail_back(5, PeerSwitch::Stopped).unwrap();
     assert_eq!((partition(&west).caught_up_ms, partition(&west).may_be_trimmed), (Some(3), true));
+}
+
+#[test]
+fn a_failback_from_a_peer_that_has_deleted_its_mirror_ends_no_drill() {
+    let mut east = Cluster::new();
+    east.fence(5).unwrap();
+    east.fail_back(0, PeerSwitch::NoMirror).unwrap();
+    let partition = &east.0.mirrors().get("dr").unwrap().topics[&TOPIC].partitions[0];
+    assert_eq!((partition.kept_below, partition.may_be_trimmed), (Offset(4), false));
 }
 
 #[test]

@@ -1,0 +1,113 @@
+//! Tests of records that only one of the clusters deletes before a switch, as in a drill.
+
+use super::accidents::await_unhealthy;
+use super::commands::{assert_has, mirrored_pair};
+use super::*;
+use crate::harness::brokerctl::numbers;
+
+#[track_caller]
+fn await_records(broker: &RunningBroker, expected: &str) {
+    wait_until(|| try_brokerctl(broker, "consume t", "").is_ok_and(|text| text == expected));
+}
+
+/// Fails back, writes record 4 in the west, and asserts that the east keeps all of its own.
+#[track_caller]
+fn assert_failback_keeps_records(east: &RunningBroker, west: &RunningBroker) {
+    let fail_back_ms = now_ms();
+    run(east, &format!("mirror failback dr --from {} --wait 45", west.kafka));
+    assert_has(&await_problem(east, "notice"), &["kept here"]);
+    // Deletions follow each cut within a second, and cuts are further apart.
+    await_cut(east, fail_back_ms);
+    let produce_ms = now_ms();
+    brokerctl(west, "produce t", "4\n");
+    await_cut(east, produce_ms);
+    assert_eq!(run(east, "consume t"), numbers(1..=4));
+}
+
+#[test]
+fn records_that_a_drill_has_deleted_are_copied_again_before_a_promotion() {
+    let (east, west) = mirrored_pair();
+    run(&west, "mirror failover dr --keep-source --wait 45");
+    run(&west, "records delete t --before 2 --execute");
+    run(&west, "mirror failback dr --wait 45");
+    assert_has(&await_unhealthy(&west, "trimmed"), &["'brokerctl mirror resync dr'"]);
+    assert_has(&error_of(&west, "mirror promote dr"), &["would lose records of t"]);
+    run(&west, "mirror pause dr");
+    assert_has(&error_of(&west, "cluster --check"), &["during a drill"]);
+    run(&west, "mirror resume dr");
+
+    assert!(!run(&west, "mirror resync dr --wait 45").contains("during a drill"));
+    await_records(&west, &numbers(1..=3));
+    wait_until(|| try_brokerctl(&west, "cluster --check", "").is_ok());
+    run(&west, &format!("mirror promote dr --reverse-from {} --wait 45", west.kafka));
+    await_state(&east, "mirroring");
+    assert_eq!([&east, &west].map(|site| run(site, "consume t")), [numbers(1..=3), numbers(1..=3)]);
+}
+
+#[test]
+fn a_failback_keeps_the_records_that_the_other_cluster_lacked_when_it_took_over() {
+    let (east, west) = mirrored_pair();
+    run(&west, "mirror failover dr --keep-source --wait 45");
+    run(&west, "records delete t --before 1 --execute");
+    run(&west, "mirror failback dr --wait 45");
+    await_problem(&west, "trimmed");
+    assert_has(&run(&west, "mirror failover dr --wait 45"), &["The source keeps them"]);
+    await_state(&east, "fenced");
+    assert_failback_keeps_records(&east, &west);
+
+    run(&west, "records delete t --before 2 --execute");
+    await_records(&east, &numbers(3..=4));
+}
+
+#[test]
+fn a_drill_that_becomes_the_takeover_deletes_nothing_in_the_former_source() {
+    let (east, west) = mirrored_pair();
+    run(&west, "mirror failover dr --keep-source --wait 45");
+    run(&west, "records delete t --before 2 --execute");
+    run(&west, "mirror failover dr --wait 45");
+    await_state(&east, "fenced");
+    assert_failback_keeps_records(&east, &west);
+
+    run(&east, "mirror promote dr --wait 45");
+    await_unhealthy(&west, "trimmed");
+    run(&west, "mirror resync dr --wait 45");
+    await_records(&west, &numbers(1..=4));
+}
+
+#[test]
+fn a_failback_keeps_its_oldest_records_if_the_other_cluster_has_deleted_its_mirror() {
+    let (east, west) = mirrored_pair();
+    run(&west, "mirror failover dr --wait 45");
+    await_state(&east, "fenced");
+    run(&west, "records delete t --before 2 --execute");
+    run(&west, "mirror delete dr");
+    assert_failback_keeps_records(&east, &west);
+}
+
+#[test]
+fn records_that_a_drill_has_compacted_are_copied_again() {
+    let (east, west) = (Site::start(&[]), Site::start(&["log_cleaner_backoff_ms=50"]));
+    run(&east, "topic create t");
+    brokerctl(&east, "produce t -K :", "a:1\na:2\n");
+    // A failback compares only the end of the logs.
+    brokerctl(&east, "produce t -K :", &String::from_iter((3..=600).map(|n| format!("{n}:{n}\n"))));
+    create(&west, &east, "");
+    await_copied(&west, &east, "t");
+    run(&west, "mirror failover dr --keep-source --wait 45");
+    run(&west, "topic alter t --set cleanup.policy=compact --set max.compaction.lag.ms=1");
+    await_records(&west, &numbers(2..=600));
+
+    run(&west, "mirror failback dr --wait 45");
+    await_unhealthy(&west, "trimmed");
+    run(&west, "mirror resync dr --wait 45");
+    await_records(&west, &numbers(1..=600));
+    wait_until(|| try_brokerctl(&west, "cluster --check", "").is_ok());
+}
+
+#[test]
+fn a_promotion_applies_the_latest_deletions() {
+    let (east, west) = mirrored_pair();
+    run(&east, "records delete t --before 2 --execute");
+    run(&west, "mirror promote dr --wait 45");
+    assert_eq!(run(&west, "consume t"), "3\n");
+}
