@@ -252,7 +252,7 @@ mod planted {
 
     /// Seeds to try first, for bugs that only about one seed in a thousand finds. A change in event
     /// scheduling can invalidate them.
-    const KNOWN_SEEDS: [(PlantedBug, u64); 1] = [(PlantedBug::ShareWriterNotFenced, 1_400)];
+    const KNOWN_SEEDS: [(PlantedBug, u64); 1] = [(PlantedBug::ShareWriterNotFenced, 1_070)];
     /// The number of seeds within which each bug must be found.
     const SEED_BUDGET: u64 = 2_000;
 }
