@@ -112,13 +112,14 @@ impl Rejections {
         self.stripes[key as usize % self.stripes.len()].lock().expect("a panic ends the process")
     }
 
-    /// Runs `stage` for a batch, unless its predecessor was rejected.
+    /// Runs `stage` for a batch, unless its predecessor was rejected. Its argument is whether the batch follows
+    /// a rejection, as a retry does.
     pub fn guard<T>(
         &self,
         partition: impl Hash,
         records: &[u8],
         now: impl Fn() -> MonotonicMs,
-        stage: impl FnOnce() -> Result<T, AppendFailure>,
+        stage: impl FnOnce(bool) -> Result<T, AppendFailure>,
     ) -> Result<T, AppendFailure> {
         let earlier = self.take(&partition, records, &now);
         let result = match earlier {
@@ -126,7 +127,7 @@ impl Rejections {
                 rejection.code,
                 "The producer's previous batch was rejected.",
             )),
-            _ => stage(),
+            _ => stage(earlier.is_some()),
         };
         // The header of a corrupt batch cannot be trusted.
         if let Err(AppendFailure { code, .. }) = result
@@ -224,7 +225,7 @@ mod tests {
             for _ in 0..2 {
                 builder.append(1, None, None, &[]);
             }
-            let stage = || if code.is_err() { Err(AppendFailure::new(code)) } else { Ok(()) };
+            let stage = |_| if code.is_err() { Err(AppendFailure::new(code)) } else { Ok(()) };
             let result = self.rejections.guard(
                 partition,
                 &builder.build().unwrap(),

@@ -382,3 +382,29 @@ fn followers_report_no_leader_between_its_exit_and_its_fencing() {
     // The follower eventually reports the leader again, because other hosts might still reach it.
     wait_until(|| partitions(cluster.node(follower))[&0].0 == leader);
 }
+
+#[test]
+fn a_new_leader_reports_a_sequence_gap_only_to_a_retry() {
+    let mut cluster = RunningCluster::start(3, &SETTINGS);
+    create_topic(cluster.node(1));
+    wait_until_all_in_sync(&cluster, &[1, 2, 3]);
+    let offer = |cluster: &RunningCluster, sequence| {
+        let leader = partitions(cluster.node(cluster.running()[0]))[&0].0;
+        let mut client = Client::new(cluster.node(leader as usize));
+        client.try_send_raw(&produce_frame(0, &batch(0, sequence), sequence, 10_000));
+        let frame = client.receive_raw().expect("a response");
+        let (_, response): (i32, ProduceResponse<'_>) =
+            decode_response(&frame, PRODUCE_VERSION).expect("decodable");
+        ErrorCode(response.responses[0].partition_responses[0].error_code)
+    };
+    wait_until(|| offer(&cluster, 0) == ErrorCode::NONE);
+    let former = partitions(cluster.node(1))[&0].0;
+    assert_eq!(cluster.terminate(former as usize), Some(0));
+    wait_until_all_in_sync(&cluster, &Vec::from_iter((1..=3).filter(|node| *node != former)));
+    wait_until(|| offer(&cluster, 0) == ErrorCode::NONE);
+
+    let (retry, gap) = (ErrorCode::NOT_LEADER_OR_FOLLOWER, ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER);
+    let codes = [2, 1, 2, 4, 4].map(|sequence| offer(&cluster, sequence));
+    assert_eq!(codes, [retry, ErrorCode::NONE, ErrorCode::NONE, retry, gap]);
+    assert_eq!(values(&cluster, 0), ["0-0", "0-1", "0-2"]);
+}

@@ -151,7 +151,12 @@ pub(super) fn try_append<H: AppendHost>(
             deferred_ids.insert(append.id);
             deferred.push(Deferred { index, append: PartitionAppend { validation, ..append.clone() } });
         };
-        let stage = || append_one(host, append, options, now_ms, &mut defer);
+        let stage = |is_retry: bool| match append_one(host, append, options, now_ms, &mut defer) {
+            Err(failure) if !is_retry && may_overtake_retry(append, &failure) => {
+                Err(AppendFailure { code: ErrorCode::NOT_LEADER_OR_FOLLOWER, ..failure })
+            }
+            result => result,
+        };
         match host.append_rejections().guard(append.id, &append.records, || host.now_ms(), stage) {
             Ok(appended) => {
                 let outcome = appended.outcome;
@@ -187,6 +192,12 @@ pub(super) fn try_append<H: AppendHost>(
         }
         results
     }
+}
+
+/// Whether a sequence gap may be due to a batch that a former leader has rejected. librdkafka can send the next
+/// batch to the new leader before it has queued that retry, and would then bump its epoch or fail.
+fn may_overtake_retry(append: &PartitionAppend, failure: &AppendFailure) -> bool {
+    failure.code == ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER && append.leader_epoch > LeaderEpoch(0)
 }
 
 /// The error code for an unacknowledged batch.

@@ -87,7 +87,7 @@ fn append_one<H: TransactionHost>(
             Err(AdmissionError::Rejected(code)) => AppendFailure::new(code),
         };
         let rejected =
-            host.append_rejections().guard(append.id, &append.records, || host.now_ms(), || Err(failure));
+            host.append_rejections().guard(append.id, &append.records, || host.now_ms(), |_| Err(failure));
         Either::Right(ready(Few::one(rejected)))
     });
     Either::Right(async move { started.await.await })

@@ -266,7 +266,7 @@ fn route(call: &Call, request: &ProduceRequest<'_>) -> (Few<RoutedAppend>, Few<A
                     .shard
                     .broker
                     .routing_rejections
-                    .guard((name, data.index), bytes, monotonic_ms, build_append),
+                    .guard((name, data.index), bytes, monotonic_ms, |_| build_append()),
                 _ => build_append(),
             });
         }
