@@ -112,8 +112,8 @@ impl Rejections {
         self.stripes[key as usize % self.stripes.len()].lock().expect("a panic ends the process")
     }
 
-    /// Runs `stage` for a batch, unless its predecessor was rejected. Its argument is whether the batch follows
-    /// a rejection, as a retry does.
+    /// Runs `stage` for a batch, unless its predecessor was rejected. Its argument is whether the batch may be
+    /// a retry, because it or a later one was rejected.
     pub fn guard<T>(
         &self,
         partition: impl Hash,
@@ -127,7 +127,9 @@ impl Rejections {
                 rejection.code,
                 "The producer's previous batch was rejected.",
             )),
-            _ => stage(earlier.is_some()),
+            _ => stage(
+                earlier.is_some_and(|(rejection, sequence)| !is_after(sequence, rejection.base_sequence)),
+            ),
         };
         // The header of a corrupt batch cannot be trusted.
         if let Err(AppendFailure { code, .. }) = result
@@ -204,6 +206,15 @@ mod tests {
     const NONE: ErrorCode = ErrorCode::NONE;
     const NOT_LEADER: ErrorCode = ErrorCode::NOT_LEADER_OR_FOLLOWER;
 
+    fn batch(producer_id: i64, base_sequence: i32) -> Vec<u8> {
+        let options = BatchOptions { producer_id, producer_epoch: 0, base_sequence, ..Default::default() };
+        let mut builder = BatchBuilder::new(options);
+        for _ in 0..2 {
+            builder.append(1, None, None, &[]);
+        }
+        builder.build().unwrap().to_vec()
+    }
+
     #[derive(Default)]
     struct Stage {
         rejections: Rejections,
@@ -219,16 +230,10 @@ mod tests {
             base_sequence: i32,
             code: ErrorCode,
         ) -> ErrorCode {
-            let options =
-                BatchOptions { producer_id, producer_epoch: 0, base_sequence, ..Default::default() };
-            let mut builder = BatchBuilder::new(options);
-            for _ in 0..2 {
-                builder.append(1, None, None, &[]);
-            }
             let stage = |_| if code.is_err() { Err(AppendFailure::new(code)) } else { Ok(()) };
             let result = self.rejections.guard(
                 partition,
-                &builder.build().unwrap(),
+                &batch(producer_id, base_sequence),
                 || MonotonicMs(self.now_ms),
                 stage,
             );
@@ -270,6 +275,16 @@ mod tests {
             [4, 0, 2, 4].map(|sequence| stage.offer(0, 7, sequence, NONE)),
             [NOT_LEADER, NONE, NONE, NONE]
         );
+    }
+
+    #[test]
+    fn only_a_batch_up_to_the_rejected_one_may_be_a_retry() {
+        for (sequence, expected) in [(2, true), (4, true), (100, false)] {
+            let stage = Stage::default();
+            stage.offer(0, 7, 4, NOT_LEADER);
+            let result = stage.rejections.guard(0_usize, &batch(7, sequence), || MonotonicMs(0), Ok);
+            assert_eq!(result, Ok(expected), "{sequence}");
+        }
     }
 
     #[test]
