@@ -74,14 +74,20 @@ fn two_writable_clusters_fail_the_health_check_until_one_fails_back() {
     run(&west, "cluster --check");
 }
 
-#[test]
-fn records_that_the_source_has_lost_are_kept_and_saved_by_a_resync() {
+/// A source that has lost the record `lost`, and a target that has copied it and is down.
+fn pair_with_lost_record() -> (Site, Site) {
     let (mut source, mut target) = mirrored_pair();
     source.snapshot();
     brokerctl(&source, "produce t", "lost\n");
     await_copied(&target, &source, "t");
     target.kill();
     source.roll_back();
+    (source, target)
+}
+
+#[test]
+fn records_that_the_source_has_lost_are_kept_and_saved_by_a_resync() {
+    let (source, mut target) = pair_with_lost_record();
     brokerctl(&source, "produce t", &numbers(4..=5));
     target.restart();
     assert_has(&await_unhealthy(&target, "diverged"), &["resync"]);
@@ -203,12 +209,7 @@ fn a_topic_belongs_to_one_mirror_and_a_local_topic_to_none() {
 
 #[test]
 fn a_failover_during_a_resync_warns_of_the_divergence() {
-    let (mut source, mut target) = mirrored_pair();
-    source.snapshot();
-    brokerctl(&source, "produce t", "lost\n");
-    await_copied(&target, &source, "t");
-    target.kill();
-    source.roll_back();
+    let (mut source, mut target) = pair_with_lost_record();
     target.restart();
     await_problem(&target, "diverged");
     source.kill();

@@ -83,13 +83,19 @@ fn acls_precede_records_and_outlive_the_source_topic() {
     assert!(await_problem(&target, "source_topic_gone").contains("orders"));
 }
 
-#[test]
-fn revocations_and_quotas_reach_the_former_source_after_a_promotion() {
+/// Two clusters with authorizers. In the first, `ann` and `bob` may read the topic `orders`.
+fn pair_with_readers() -> (Site, Site) {
     let (east, west) = (Site::start(&AUTHORIZER), Site::start(&AUTHORIZER));
     run(&east, "topic create orders");
     for user in ["ann", "bob"] {
         run(&east, &format!("acl add User:{user} --topic orders --operation read"));
     }
+    (east, west)
+}
+
+#[test]
+fn revocations_and_quotas_reach_the_former_source_after_a_promotion() {
+    let (east, west) = pair_with_readers();
     run(&east, "quota set --user ann producer_byte_rate=123456");
     create(&west, &east, "");
     run(&west, &format!("mirror promote dr --reverse-from {} --wait 45", west.kafka));
@@ -101,11 +107,7 @@ fn revocations_and_quotas_reach_the_former_source_after_a_promotion() {
 
 #[test]
 fn a_failback_warns_of_grants_that_were_revoked_during_a_drill() {
-    let (east, west) = (Site::start(&AUTHORIZER), Site::start(&AUTHORIZER));
-    run(&east, "topic create orders");
-    for user in ["ann", "bob"] {
-        run(&east, &format!("acl add User:{user} --topic orders --operation read"));
-    }
+    let (east, west) = pair_with_readers();
     create(&west, &east, "");
     wait_until(|| acls(&west).len() == 2 && try_brokerctl(&west, "topic describe orders", "").is_ok());
     run(&west, "mirror failover dr --keep-source --wait 45");
