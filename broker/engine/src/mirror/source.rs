@@ -205,7 +205,7 @@ pub struct PeerTopic {
     pub source_topic_id: Uuid,
     pub is_writable: bool,
     /// Each partition's fork offset.
-    pub forks: Vec<Option<Offset>>,
+    pub fork_offsets: Vec<Option<Offset>>,
     /// Each partition's log start offset when the source took over.
     pub log_starts: Vec<Option<Offset>>,
 }

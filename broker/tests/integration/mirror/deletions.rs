@@ -45,6 +45,32 @@ fn records_that_a_drill_has_deleted_are_copied_again_before_a_promotion() {
 }
 
 #[test]
+fn a_resync_does_not_report_the_deletions_of_the_source_as_trimmed() {
+    let (mut east, west) = Site::pair();
+    for topic in ["t", "expired"] {
+        run(&east, &format!("topic create {topic}"));
+        brokerctl(&east, &format!("produce {topic}"), &numbers(1..=3));
+    }
+    create(&west, &east, "");
+    ["t", "expired"].iter().for_each(|topic| await_copied(&west, &east, topic));
+    run(&west, "mirror failover dr --keep-source --wait 45");
+    for (site, topic) in [(&east, "expired"), (&west, "expired"), (&west, "t")] {
+        run(site, &format!("records delete {topic} --before 2 --execute"));
+    }
+    run(&west, "mirror failback dr --wait 45");
+    await_problem(&west, "trimmed");
+
+    east.kill();
+    run(&west, "mirror resync dr --no-wait");
+    let topics = |mirror: &Value, kind: &str| -> Vec<Value> {
+        let problems = mirror["problems"].as_array().into_iter().flatten();
+        problems.filter(|problem| problem["kind"] == kind).map(|problem| problem["topic"].clone()).collect()
+    };
+    let mirror = await_mirror(&west, |mirror| topics(mirror, "source").contains(&"expired".into()));
+    assert_eq!(topics(&mirror, "trimmed"), ["t"]);
+}
+
+#[test]
 fn a_failback_keeps_the_records_that_the_other_cluster_lacked_when_it_took_over() {
     let (east, west) = mirrored_pair();
     run(&west, "mirror failover dr --keep-source --wait 45");

@@ -140,7 +140,7 @@ async fn prepare<H: MirrorHost>(
             let links = request.topics.iter().map(|topic| Link {
                 topic_id: topic.topic_id,
                 peer_topic_id: topic.peer_topic_id,
-                forks: Vec::new(),
+                fork_offsets: Vec::new(),
             });
             Command::Fence(definition, peer, links.collect())
         }

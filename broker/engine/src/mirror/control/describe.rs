@@ -140,7 +140,7 @@ impl From<&DescribedMirror<'_>> for PeerMirror {
             topic_id: topic.topic_id,
             source_topic_id: topic.source_topic_id,
             is_writable: topic.is_writable,
-            forks: topic.partitions.iter().map(|it| known(it.fork_offset)).collect(),
+            fork_offsets: topic.partitions.iter().map(|it| known(it.fork_offset)).collect(),
             log_starts: topic.partitions.iter().map(|it| known(it.fork_log_start_offset)).collect(),
         });
         PeerMirror {

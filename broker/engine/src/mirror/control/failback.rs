@@ -70,7 +70,7 @@ pub(super) async fn prepare<H: MirrorHost>(
     let links = topics.into_iter().map(|topic| Link {
         topic_id: topic.source_topic_id,
         peer_topic_id: topic.topic_id,
-        forks: topic.forks,
+        fork_offsets: topic.fork_offsets,
     });
     Ok(Failback {
         own_generation: status.map(|own| own.generation),

@@ -124,7 +124,7 @@ impl<H: MirrorHost> Fetcher<H> {
         }
         let log = writable_log(&*self.host, entry)?;
         partition.is_verified.set(true);
-        partition.source_start.set(data.log_start_offset);
+        partition.source_start.set(Some(data.log_start_offset));
         partition.source_end.set(Some(data.high_watermark).filter(|end| end.0 >= 0));
         let is_first = log.log().offsets().log_start_offset >= entry.end;
         if is_first || partition.caught_up_ms.get().is_none() {

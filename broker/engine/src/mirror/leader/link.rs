@@ -16,7 +16,7 @@ use super::partition::Partition;
 use super::{Task, reports, ticks_ms};
 use crate::mirror::MirrorHost;
 use crate::mirror::source::{Source, SourceCluster};
-use crate::replication::{RateLimiter, log_start};
+use crate::replication::RateLimiter;
 
 /// The maximum age of the source's metadata. A deposed leader may respond without errors.
 const METADATA_TICKS_MAX: i64 = 30;
@@ -187,7 +187,7 @@ fn due_checkpoint(host: &impl MirrorHost, partition: &Partition, interval_ms: i6
 /// The offset to which the log start should advance. A consistent failover needs the records of the cut.
 fn due_log_start(host: &impl MirrorHost, partition: &Partition) -> Option<Offset> {
     let source_start =
-        Some(partition.source_start.get()).filter(|start| start.0 > 0 && partition.is_verified.get())?;
+        partition.source_start.get().filter(|start| start.0 > 0 && partition.is_verified.get())?;
     let offsets = host.store().partition(&partition.id)?.offsets();
     let start =
         Some(source_start.min(offsets.high_watermark)).filter(|start| *start > offsets.log_start_offset)?;
@@ -204,9 +204,7 @@ fn due_log_start(host: &impl MirrorHost, partition: &Partition) -> Option<Offset
 
 /// A failure is retried on the next tick.
 async fn advance_log_start<H: MirrorHost>(host: &Rc<H>, partition: Rc<Partition>) {
-    let (Some(start), Ok(log)) = (due_log_start(&**host, &partition), partition.log(&**host)) else { return };
-    if let Ok(start) = crate::remote::delete_records(host, log.log(), start).await {
-        // The call informs the followers. Nothing depends on their confirmation.
-        drop(log_start::on_records_deleted(host, &partition.id, start));
+    if let Some(start) = due_log_start(&**host, &partition) {
+        drop(partition.delete_records(host, start).await);
     }
 }

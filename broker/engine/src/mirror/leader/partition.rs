@@ -14,6 +14,7 @@ use storage::{LeaderEpoch, MonotonicMs, Offset, PartitionLog, TopicIdPartition};
 use super::ticks_ms;
 use crate::data::leader_log::LeaderLog;
 use crate::mirror::MirrorHost;
+use crate::replication::log_start;
 
 /// How long records that were missed stay in the status.
 const MISSED_NOTICE_TICKS: i64 = 3600;
@@ -38,7 +39,7 @@ pub(super) struct Partition {
     pub assignment: Cell<u64>,
     pub is_verified: Cell<bool>,
     /// The source's offsets, as of the last verified response.
-    pub source_start: Cell<Offset>,
+    pub source_start: Cell<Option<Offset>>,
     pub source_end: Cell<Option<Offset>>,
     /// See [`PartitionStatus::gap_end`]. `None` until the first append.
     pub gap_end: Cell<Option<Offset>>,
@@ -122,6 +123,21 @@ impl Partition {
         LeaderLog::new(host, log).ok().filter(|_| is_ready).ok_or_else(not_ready)
     }
 
+    /// Deletes the records before `start`. Nothing depends on the followers' confirmation.
+    pub(super) async fn delete_records<H: MirrorHost>(
+        &self,
+        host: &Rc<H>,
+        start: Offset,
+    ) -> Result<(), Problem> {
+        let log = self.log(&**host)?.log().clone();
+        if log.offsets().log_start_offset < start {
+            let deleted = crate::remote::delete_records(host, &log, start).await;
+            let start = deleted.map_err(|code| self.append_problem(code))?;
+            drop(log_start::on_records_deleted(host, &self.id, start));
+        }
+        Ok(())
+    }
+
     /// Fails if the log cannot commit new records.
     pub(super) fn check_replicas(&self, host: &impl MirrorHost) -> Result<(), Problem> {
         match host.replicas().get(&self.id).is_none_or(|replica| replica.has_min_isr()) {
@@ -133,9 +149,8 @@ impl Partition {
     pub(super) fn status(&self, host: &impl MirrorHost) -> Option<PartitionStatus> {
         let MirrorPartition { may_be_trimmed, kept_below, .. } = *self.state(&host.image())?.1;
         let log = host.store().partition(&self.id)?;
-        let offsets = log.offsets();
-        let is_trimmed =
-            may_be_trimmed && self.source_end.get().is_some() && lacks_records(&log, self.source_start.get());
+        let (offsets, source_start) = (log.offsets(), self.source_start.get());
+        let is_trimmed = may_be_trimmed && source_start.is_some_and(|start| lacks_records(&log, start));
         let is_recent =
             |time_ms: &MonotonicMs| host.now_ms() - *time_ms < ticks_ms(host, MISSED_NOTICE_TICKS);
         let missed = self.missed_ms.get().filter(is_recent).map(|_| {
@@ -143,8 +158,7 @@ impl Partition {
                 "the source deleted records before they were copied; raise its retention, or reduce the lag";
             self.problem(ProblemKind::RecordsMissed, message)
         });
-        let source_start = self.source_start.get();
-        let kept = (offsets.log_start_offset < source_start && source_start <= kept_below).then(|| {
+        let kept = source_start.filter(|start| offsets.log_start_offset < *start && *start <= kept_below).map(|_| {
             let message = "the source lacked the oldest records when it took over; they are kept here until it deletes later ones";
             self.problem(ProblemKind::Notice, message)
         });

@@ -7,13 +7,12 @@ use coord::metadata::mirror::{Divergence, Fork, LeaderEvent, PartitionState, Pha
 use coord::mirror::ProducerIdMap;
 use coord::planted::PlantedBug;
 use storage::disk::Disk;
-use storage::{LeaderEpoch, PartitionLog};
+use storage::{LeaderEpoch, Offset, PartitionLog};
 
 use super::append::{append_marker, fill, open_transactions};
 use super::partition::Partition;
 use super::reports;
 use crate::mirror::MirrorHost;
-use crate::replication::log_start;
 
 /// Runs until the metadata shows that the partition has stopped.
 pub(super) async fn run<H: MirrorHost>(host: Rc<H>, partition: Rc<Partition>) {
@@ -35,7 +34,10 @@ async fn attempt<H: MirrorHost>(
     partition: &Partition,
     fork: &mut Option<Fork>,
 ) -> Result<(), Problem> {
-    apply_final_deletions(host, partition).await?;
+    // A copy follows deletions with a delay. If a leader change overtakes this one, the records stay.
+    if let Some(start) = final_log_start(&**host, partition) {
+        partition.delete_records(host, start).await?;
+    }
     if !host.store().has_capacity() && !open_transactions(&partition.log(&**host)?).is_empty() {
         host.store().wait_for_capacity().await;
     }
@@ -54,22 +56,13 @@ async fn attempt<H: MirrorHost>(
     Ok(())
 }
 
-/// Advances the log start to that of a promotion's final cut, because a copy follows deletions with a delay.
-async fn apply_final_deletions<H: MirrorHost>(host: &Rc<H>, partition: &Partition) -> Result<(), Problem> {
-    let start = partition.state(&host.image()).and_then(|(mirror, state)| {
-        let cut = mirror.cut.as_ref().filter(|_| mirror.status.phase == Phase::Stopping(Switch::Promote))?;
-        let start = cut.end(partition.source_id)?.log_start;
-        (state.state == PartitionState::Copying && start > state.kept_below).then_some(start)
-    });
-    let Some(start) = start else { return Ok(()) };
-    let log = partition.log(&**host)?.log().clone();
-    if log.offsets().log_start_offset < start {
-        let deleted = crate::remote::delete_records(host, &log, start).await;
-        let start = deleted.map_err(|code| partition.append_problem(code))?;
-        // The call informs the followers. If a leader change overtakes it, the records stay.
-        drop(log_start::on_records_deleted(host, &partition.id, start));
-    }
-    Ok(())
+/// The log start offset in a promotion's final cut, if the copy should follow it.
+fn final_log_start(host: &impl MirrorHost, partition: &Partition) -> Option<Offset> {
+    let image = host.image();
+    let (mirror, state) = partition.state(&image)?;
+    let cut = mirror.cut.as_ref().filter(|_| mirror.status.phase == Phase::Stopping(Switch::Promote))?;
+    let start = cut.end(partition.source_id)?.log_start;
+    (state.state == PartitionState::Copying && start > state.kept_below).then_some(start)
 }
 
 /// Appends the missing markers. `fork` keeps the progress of earlier attempts. Returns `None` if the partition

@@ -6,7 +6,7 @@ use std::rc::Rc;
 use coord::metadata::MetadataImage;
 use coord::metadata::mirror::{Mirror, PartitionState, Phase};
 use futures::FutureExt;
-use storage::{Offset, TopicIdPartition};
+use storage::TopicIdPartition;
 use uuid::Uuid;
 
 use super::link::Link;
@@ -113,6 +113,7 @@ impl LedMirror {
             let activity = Activity::of(mirror, &state.state);
             needs_link |= matches!(activity, Activity::Copy | Activity::Resync(..));
             if matches!(state.state, PartitionState::Stopped(_)) {
+                led.partition.source_start.set(None);
                 led.partition.source_end.set(None);
             }
             if activity != led.activity {
@@ -153,7 +154,6 @@ impl Led {
                 None
             }
             Activity::Resync(..) => {
-                partition.source_start.set(Offset::ZERO);
                 partition.gap_end.set(None);
                 partition.caught_up_ms.set(None);
                 Some(run_resync(Rc::clone(host), partition, Rc::clone(&link().source)).boxed_local())

@@ -1,7 +1,5 @@
 //! Operators' commands. A forwarded request may be executed twice, so repeating a switch succeeds.
 
-use std::sync::Arc;
-
 use coord_base::error::CoordError;
 use coord_base::names;
 use storage::Offset;
@@ -279,26 +277,22 @@ impl Edit<'_> {
         let is_repeated = phase == status.phase && (keeps_source || !status.keeps_source);
         let generation = if is_repeated { status.generation } else { status.next_generation(min_generation) };
         if phase == status.phase && !is_repeated {
-            self.take_over_from_drill(mirror);
+            self.take_over_from_drill();
         }
         self.set_status(MirrorStatus { phase, generation, keeps_source, ..status.clone() });
         Ok(())
     }
 
     /// Notes that the stopped logs may have lost records in the drill, which the source must keep.
-    fn take_over_from_drill(&mut self, mirror: &Mirror) {
-        for (id, topic) in &mirror.topics {
-            let mut changed = Arc::clone(topic);
-            for partition in &mut Arc::make_mut(&mut changed).partitions {
+    fn take_over_from_drill(&mut self) {
+        self.edit_topics(&mut |_, topic| {
+            for partition in &mut topic.partitions {
                 if let PartitionState::Stopped(fork @ Fork { log_start: Some(_), .. }) = &mut partition.state
                 {
                     (fork.log_start, partition.may_be_trimmed) = (None, true);
                 }
             }
-            if changed != *topic {
-                self.push(MirrorChange::Topic(*id, Some(changed)));
-            }
-        }
+        });
     }
 
     fn stop_at_log_ends(&mut self, mirror: &Mirror) {

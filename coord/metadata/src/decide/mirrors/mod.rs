@@ -92,22 +92,29 @@ impl<'a> Edit<'a> {
         }
     }
 
+    /// Changes the mirror's topics, given their local ids.
+    fn edit_topics(&mut self, edit: &mut dyn FnMut(Uuid, &mut MirrorTopic)) {
+        for (id, topic) in self.mirror().iter().flat_map(|mirror| &mirror.topics) {
+            let mut changed = MirrorTopic::clone(topic);
+            edit(*id, &mut changed);
+            if changed != **topic {
+                self.push(MirrorChange::Topic(*id, Some(Arc::new(changed))));
+            }
+        }
+    }
+
     /// Replaces the states for which `next`, given the local topic id, the link and the partition index, returns
     /// one. Returns their number.
     fn set_states(&mut self, next: &dyn Fn(Uuid, &MirrorTopic, usize) -> Option<PartitionState>) -> usize {
         let mut count = 0;
-        for (id, topic) in self.mirror().iter().flat_map(|mirror| &mirror.topics) {
-            let mut changed = Arc::clone(topic);
+        self.edit_topics(&mut |id, topic| {
             for index in 0..topic.partitions.len() {
-                if let Some(state) = next(*id, topic, index) {
-                    Arc::make_mut(&mut changed).partitions[index].state = state;
+                if let Some(state) = next(id, topic, index) {
+                    topic.partitions[index].state = state;
                     count += 1;
                 }
             }
-            if changed != *topic {
-                self.push(MirrorChange::Topic(*id, Some(changed)));
-            }
-        }
+        });
         count
     }
 

@@ -50,7 +50,7 @@ pub struct Link {
     pub topic_id: Uuid,
     pub peer_topic_id: Uuid,
     /// Each partition's [fork offset](MirrorPartition::fork_offset), as far as it is known.
-    pub forks: Vec<Option<Offset>>,
+    pub fork_offsets: Vec<Option<Offset>>,
 }
 
 /// How far the other cluster's mirror has switched.
@@ -227,13 +227,14 @@ impl<'a> Edit<'a> {
         let Failback { definition, peer, links, partition_counts, log_starts, copied, .. } = failback;
         let mut by_topic: BTreeMap<Uuid, Link> =
             links.into_iter().map(|link| (link.topic_id, link)).collect();
-        // The forks of the latest switch apply.
+        // The fork offsets of the latest switch apply.
         let has_switched_last = own
             .is_some_and(|own| own.status.generation > peer.generation && own.status.phase != Phase::Fenced);
         for (id, topic) in own.iter().flat_map(|own| &own.topics) {
-            let forks: Vec<_> = topic.partitions.iter().map(MirrorPartition::fork_offset).collect();
-            if !by_topic.contains_key(id) || has_switched_last && forks.iter().any(Option::is_some) {
-                by_topic.insert(*id, Link { topic_id: *id, peer_topic_id: topic.source_topic_id, forks });
+            let fork_offsets: Vec<_> = topic.partitions.iter().map(MirrorPartition::fork_offset).collect();
+            if !by_topic.contains_key(id) || has_switched_last && fork_offsets.iter().any(Option::is_some) {
+                by_topic
+                    .insert(*id, Link { topic_id: *id, peer_topic_id: topic.source_topic_id, fork_offsets });
             }
         }
         let mut status = peer.status(definition, Phase::Fenced);
@@ -320,7 +321,8 @@ fn resyncing_partitions(
             caught_up_ms: before_drill.and_then(|partition| partition.caught_up_ms),
             may_be_trimmed: drilled.is_some(),
             kept_below,
-            ..PartitionState::Resyncing(Resync::ToSource(link.forks.get(index).copied().flatten())).into()
+            ..PartitionState::Resyncing(Resync::ToSource(link.fork_offsets.get(index).copied().flatten()))
+                .into()
         })
     };
     (0..topic.partitions.len()).map(partition).collect()

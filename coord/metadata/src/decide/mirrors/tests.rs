@@ -61,7 +61,7 @@ fn peer(generation: i64) -> Peer {
 }
 
 fn links() -> Vec<Link> {
-    vec![Link { topic_id: TOPIC, peer_topic_id: PEER_TOPIC, forks: Vec::new() }]
+    vec![Link { topic_id: TOPIC, peer_topic_id: PEER_TOPIC, fork_offsets: Vec::new() }]
 }
 
 fn is_superseded(result: Result<(), CoordError>) -> bool {
