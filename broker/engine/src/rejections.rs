@@ -92,12 +92,6 @@ fn is_after(sequence: i32, other: i32) -> bool {
     (1..i32::MAX / 2).contains(&(sequence.wrapping_sub(other) & i32::MAX))
 }
 
-impl Rejection {
-    fn covers(&self, sequence: i32) -> bool {
-        is_after(sequence, self.base_sequence) && !is_after(sequence, self.next_sequence)
-    }
-}
-
 impl Rejections {
     /// A table with one stripe per shard.
     pub fn new(shards: usize) -> Self {
@@ -112,8 +106,8 @@ impl Rejections {
         self.stripes[key as usize % self.stripes.len()].lock().expect("a panic ends the process")
     }
 
-    /// Runs `stage` for a batch, unless its predecessor was rejected. Its argument is whether the batch may be
-    /// a retry, because it or a later one was rejected.
+    /// Runs `stage` for a batch, unless its predecessor will be retried. Its argument is whether no earlier batch
+    /// can still arrive: this one is a retry, or its predecessor was rejected for good.
     pub fn guard<T>(
         &self,
         partition: impl Hash,
@@ -122,18 +116,17 @@ impl Rejections {
         stage: impl FnOnce(bool) -> Result<T, AppendFailure>,
     ) -> Result<T, AppendFailure> {
         let earlier = self.take(&partition, records, &now);
-        let result = match earlier {
-            Some((rejection, sequence)) if rejection.covers(sequence) => Err(AppendFailure::with_message(
-                rejection.code,
-                "The producer's previous batch was rejected.",
-            )),
-            _ => stage(
-                earlier.is_some_and(|(rejection, sequence)| !is_after(sequence, rejection.base_sequence)),
-            ),
-        };
+        let result =
+            match earlier.filter(|(rejection, sequence)| !is_after(*sequence, rejection.next_sequence)) {
+                Some((Rejection { code, base_sequence, .. }, sequence))
+                    if code.is_retriable() && is_after(sequence, base_sequence) =>
+                {
+                    Err(AppendFailure::with_message(code, "The producer's previous batch was rejected."))
+                }
+                related => stage(related.is_some()),
+            };
         // The header of a corrupt batch cannot be trusted.
         if let Err(AppendFailure { code, .. }) = result
-            && code.is_retriable()
             && code != ErrorCode::CORRUPT_MESSAGE
             && let Some((key, batch)) = self.identify(partition, records)
         {
@@ -278,10 +271,17 @@ mod tests {
     }
 
     #[test]
-    fn only_a_batch_up_to_the_rejected_one_may_be_a_retry() {
-        for (sequence, expected) in [(2, true), (4, true), (100, false)] {
+    fn only_a_retry_or_the_successor_of_a_failed_batch_has_overtaken_nothing() {
+        let too_large = ErrorCode::MESSAGE_TOO_LARGE;
+        for (code, sequence, expected) in [
+            (NOT_LEADER, 2, true),
+            (NOT_LEADER, 4, true),
+            (NOT_LEADER, 100, false),
+            (too_large, 6, true),
+            (too_large, 8, false),
+        ] {
             let stage = Stage::default();
-            stage.offer(0, 7, 4, NOT_LEADER);
+            stage.offer(0, 7, 4, code);
             let result = stage.rejections.guard(0_usize, &batch(7, sequence), || MonotonicMs(0), Ok);
             assert_eq!(result, Ok(expected), "{sequence}");
         }

@@ -364,9 +364,14 @@ fn a_fenced_broker_stays_listed_only_for_the_topics_of_connected_librdkafka_clie
         client.call(&request, 12, |response| response.brokers.len())
     };
     let [mut librdkafka, mut java] = ["librdkafka", "apache-kafka-java"].map(|name| connect(&cluster, name));
+    let address = cluster.node(3).kafka;
     cluster.kill(3);
     wait_until(|| brokers(&mut java, Some("t")) == 2);
     wait_until(|| brokers(&mut librdkafka, None) == 2);
     assert_eq!(brokers(&mut librdkafka, Some("t")), 3);
     wait_until(|| brokers(&mut connect(&cluster, "librdkafka"), Some("t")) == 2);
+
+    let _replacement = cluster.join(4, &[&format!("advertise={address}")]);
+    wait_until(|| brokers(&mut java, Some("t")) == 3);
+    assert_eq!(brokers(&mut librdkafka, Some("t")), 3, "broker 4 has the address of broker 3");
 }

@@ -388,15 +388,16 @@ fn a_new_leader_reports_a_sequence_gap_only_to_a_retry() {
     let mut cluster = RunningCluster::start(3, &SETTINGS);
     create_topic(cluster.node(1));
     wait_until_all_in_sync(&cluster, &[1, 2, 3]);
-    let offer = |cluster: &RunningCluster, sequence| {
+    let offer_batch = |cluster: &RunningCluster, batch: &[u8]| {
         let leader = partitions(cluster.node(cluster.running()[0]))[&0].0;
         let mut client = Client::new(cluster.node(leader as usize));
-        client.try_send_raw(&produce_frame(0, &batch(0, sequence), sequence, 10_000));
+        client.try_send_raw(&produce_frame(0, batch, 1, 10_000));
         let frame = client.receive_raw().expect("a response");
         let (_, response): (i32, ProduceResponse<'_>) =
             decode_response(&frame, PRODUCE_VERSION).expect("decodable");
         ErrorCode(response.responses[0].partition_responses[0].error_code)
     };
+    let offer = |cluster: &RunningCluster, sequence| offer_batch(cluster, &batch(0, sequence));
     wait_until(|| offer(&cluster, 0) == ErrorCode::NONE);
     let former = partitions(cluster.node(1))[&0].0;
     assert_eq!(cluster.terminate(former as usize), Some(0));
@@ -404,7 +405,24 @@ fn a_new_leader_reports_a_sequence_gap_only_to_a_retry() {
     wait_until(|| offer(&cluster, 0) == ErrorCode::NONE);
 
     let (retry, gap) = (ErrorCode::NOT_LEADER_OR_FOLLOWER, ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER);
-    let codes = [2, 1, 2, 4, 4].map(|sequence| offer(&cluster, sequence));
-    assert_eq!(codes, [retry, ErrorCode::NONE, ErrorCode::NONE, retry, gap]);
-    assert_eq!(values(&cluster, 0), ["0-0", "0-1", "0-2"]);
+    let accepted = ErrorCode::NONE;
+    let codes = [2, 1, 2, 4, 4, 4].map(|sequence| offer(&cluster, sequence));
+    assert_eq!(codes, [retry, accepted, accepted, retry, gap, gap]);
+
+    // The first batch of one new producer is overtaken. That of another has expired from the log.
+    let codes = [(1, 1), (1, 0), (1, 1), (2, 7), (2, 7)]
+        .map(|(producer, sequence)| offer_batch(&cluster, &batch(producer, sequence)));
+    assert_eq!(codes, [retry, accepted, accepted, retry, accepted]);
+
+    let options = BatchOptions {
+        producer_id: 1_000_001,
+        producer_epoch: 0,
+        base_sequence: 2,
+        ..BatchOptions::default()
+    };
+    let mut large = BatchBuilder::new(options);
+    large.append(1_000, None, Some(&vec![0; 2 << 20]), &[]);
+    assert_eq!(offer_batch(&cluster, &large.build().expect("uncompressed")), ErrorCode::MESSAGE_TOO_LARGE);
+    assert_eq!([3, 4].map(|sequence| offer_batch(&cluster, &batch(1, sequence))), [gap, gap]);
+    assert_eq!(values(&cluster, 0), ["0-0", "0-1", "0-2", "1-0", "1-1", "2-7"]);
 }

@@ -7,7 +7,7 @@ use std::{
     rc::Rc,
 };
 
-use protocol::records::{BatchView, NO_SEQUENCE};
+use protocol::records::{BatchView, NO_SEQUENCE, ValidatedBatch};
 
 use super::producer_state::SequenceCheck;
 use crate::config::LogConfig;
@@ -240,6 +240,14 @@ impl<D: Disk> PartitionLog<D> {
                 self.inner.state.borrow().producers.check(id, epoch, sequence, count),
                 SequenceCheck::Duplicate(_)
             )
+    }
+
+    /// Whether the log may lack the predecessor of an idempotent batch.
+    pub fn has_sequence_gap(&self, batch: &ValidatedBatch) -> bool {
+        let (id, sequence) = (ProducerId(batch.producer_id), batch.base_sequence);
+        id.0 >= 0
+            && sequence >= 0
+            && self.inner.state.borrow().producers.has_gap(id, batch.producer_epoch, sequence)
     }
 
     /// The producer's open transaction in this partition, if any.

@@ -295,6 +295,17 @@ impl ProducerStates {
         }
     }
 
+    /// Whether `base_sequence` is ahead of the producer's next sequence number, which is 0 if it is unknown.
+    pub fn has_gap(&self, id: ProducerId, epoch: i16, base_sequence: i32) -> bool {
+        match self.get(id).filter(|entry| entry.producer_epoch >= epoch) {
+            Some(entry) => {
+                let skipped = subtract_sequence(base_sequence, entry.next_sequence());
+                entry.producer_epoch == epoch && (1..i32::MAX / 2).contains(&skipped)
+            }
+            None => base_sequence > 0,
+        }
+    }
+
     /// Updates the state for a batch that was appended to the log.
     pub fn apply(&mut self, batch: &ProducerBatch) {
         debug_assert!(batch.producer_id.0 >= 0);

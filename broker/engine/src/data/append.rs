@@ -151,11 +151,11 @@ pub(super) fn try_append<H: AppendHost>(
             deferred_ids.insert(append.id);
             deferred.push(Deferred { index, append: PartitionAppend { validation, ..append.clone() } });
         };
-        let stage = |is_retry: bool| match append_one(host, append, options, now_ms, &mut defer) {
-            Err(failure) if !is_retry && may_overtake_retry(append, &failure) => {
-                Err(AppendFailure { code: ErrorCode::NOT_LEADER_OR_FOLLOWER, ..failure })
-            }
-            result => result,
+        let stage = |is_in_order: bool| {
+            // librdkafka can send a batch to a new leader before it has queued the retry of the one that the
+            // former leader has rejected.
+            let may_overtake = !is_in_order && append.leader_epoch > LeaderEpoch(0);
+            append_one(host, append, options, now_ms, may_overtake, &mut defer)
         };
         match host.append_rejections().guard(append.id, &append.records, || host.now_ms(), stage) {
             Ok(appended) => {
@@ -194,12 +194,6 @@ pub(super) fn try_append<H: AppendHost>(
     }
 }
 
-/// Whether a sequence gap may be due to a batch that a former leader has rejected. librdkafka can send the next
-/// batch to the new leader before it has queued that retry, and would then bump its epoch or fail.
-fn may_overtake_retry(append: &PartitionAppend, failure: &AppendFailure) -> bool {
-    failure.code == ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER && append.leader_epoch > LeaderEpoch(0)
-}
-
 /// The error code for an unacknowledged batch.
 pub fn ack_error_code(reason: &AckError) -> ErrorCode {
     match reason {
@@ -210,12 +204,14 @@ pub fn ack_error_code(reason: &AckError) -> ErrorCode {
     }
 }
 
-/// Calls `on_premature` if the store rejects the batch only until it has made room.
+/// Calls `on_premature` if the store rejects the batch only until it has made room. If the batch `may_overtake` an
+/// earlier one, a sequence gap gets a retriable error, so that the producer sends both again in order.
 fn append_one<H: AppendHost>(
     host: &Rc<H>,
     append: &PartitionAppend,
     options: AppendOptions,
     now_ms: WallClockMs,
+    may_overtake: bool,
     on_premature: &mut dyn FnMut(ValidatedBatch),
 ) -> Result<Appended<H::Disk>, AppendFailure> {
     let log =
@@ -229,6 +225,10 @@ fn append_one<H: AppendHost>(
         Some(validation) if validation.is_ok() || !is_stored() => validation.clone()?,
         _ => records::validate(&append.records, &limits, now_ms.0)?,
     };
+    if may_overtake && log.log().has_sequence_gap(&validated) {
+        let message = "The producer's previous batch has not reached this leader.";
+        return Err(AppendFailure::with_message(ErrorCode::NOT_LEADER_OR_FOLLOWER, message));
+    }
     let mut append_validated = |batch: &[u8], summary: &ValidatedBatch| {
         let context = AppendContext {
             leader_epoch: append.leader_epoch,

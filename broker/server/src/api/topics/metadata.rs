@@ -246,11 +246,14 @@ impl<'a> ResponseBuilder<'a> {
         let is_departing = |id| {
             departures.is_fenced_within(id, self.departure_period(), broker_runtime::clock::monotonic_ms())
         };
-        let listed =
-            image.brokers().filter(|broker| !broker.fenced || is_departing(broker.id)).filter_map(|broker| {
-                let endpoint = broker.endpoint(call.listener())?;
-                Some(entry(broker.id, &endpoint.host, endpoint.port, broker.rack.as_deref()))
-            });
+        let is_replaced = |endpoint| {
+            image.brokers().any(|other| !other.fenced && other.endpoint(call.listener()) == Some(endpoint))
+        };
+        let listed = image.brokers().filter_map(|broker| {
+            let endpoint = broker.endpoint(call.listener())?;
+            let is_listed = !broker.fenced || is_departing(broker.id) && !is_replaced(endpoint);
+            is_listed.then(|| entry(broker.id, &endpoint.host, endpoint.port, broker.rack.as_deref()))
+        });
         let mut brokers: Vec<_> = listed.collect();
         if brokers.is_empty() {
             let (config, address) = (&call.shard.broker.config, &call.local_listener().advertised);
