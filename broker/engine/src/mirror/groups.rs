@@ -9,7 +9,7 @@ use broker_runtime::budget::Charge;
 use broker_runtime::join_all;
 use coord::config::ROLE_COPY;
 use coord::group::offsets::ImportProgress;
-use coord::group::{GroupCoordinator, GroupReply};
+use coord::group::{GroupCoordinator, GroupRecord, GroupReply, Output};
 use coord::metadata::MetadataImage;
 use coord::metadata::decide::mirrors::Progress;
 use coord::metadata::mirror::{
@@ -20,12 +20,14 @@ use coord::mirror::{OffsetWrite, PartitionStatus, Selection, Step, StepReport, S
 use coord::names::GROUP_METADATA_TOPIC;
 use coord::planted::PlantedBug;
 use protocol::ErrorCode;
+use protocol::messages::group_log::OffsetCommitKey;
 use protocol::partitioner::partition_of_group;
 use storage::{Offset, PartitionId, TopicIdPartition};
 
 use super::MirrorHost;
 use super::cuts::capture::coordinator_position;
 use super::cuts::partition_ids;
+use super::leader::followers_may_have_tail;
 use super::source::{Source, SourceError, SourceGroups};
 use super::steps;
 use crate::coordinators::operations;
@@ -280,8 +282,11 @@ pub(super) async fn write_on_shard<H: MirrorHost>(host: &Rc<H>, write: Arc<Offse
     let writes = host.groups().coordinators.partitions().into_iter().filter_map(|partition| {
         let (id, write) = (partition.log.log().id(), &write);
         let groups = by_log.remove(&Some(id)).or_else(|| write.switch.is_some().then(Vec::new))?;
+        // A deposed coordinator may hold a copied offset, and would commit it if it were elected again.
+        let seals = write.switch.as_ref().is_some_and(|switch| !switch.cut_topics.is_empty())
+            && followers_may_have_tail(&host.image(), partition.log.log(), partition.leader_epoch);
         Some(async move {
-            match import(host, partition.index, write, groups).await {
+            match import(host, partition.index, write, groups, seals).await {
                 Ok(rejected) => StepReport {
                     logs: [(id, coordinator_position(partition.leader_epoch))].into(),
                     rejected_groups: rejected.into_iter().map(|(group, code)| (group, code.0)).collect(),
@@ -295,25 +300,27 @@ pub(super) async fn write_on_shard<H: MirrorHost>(host: &Rc<H>, write: Arc<Offse
 }
 
 /// Writes the offsets of one coordinator's groups, in as many batches as needed. Returns the rejected groups.
+/// With `seals`, it writes a record even if no offset changes.
 async fn import<H: MirrorHost>(
     host: &Rc<H>,
     partition: i32,
     write: &Arc<OffsetWrite>,
     mut groups: Vec<GroupOffsets>,
+    seals: bool,
 ) -> Result<Vec<(String, ErrorCode)>, ErrorCode> {
     let mut all_rejected: Vec<(String, ErrorCode)> = Vec::new();
     loop {
         let (shard, write, wanted) = (Rc::clone(host), Arc::clone(write), groups.clone());
-        let decision = move |coordinator: &mut GroupCoordinator, now, token| match changes(
-            &shard.image(),
-            coordinator,
-            &write,
-            wanted,
-        ) {
-            Some(changes) => coordinator.import_offsets(&changes, write.switch.is_some(), now, token),
-            None => {
-                coord::group::Output::reply(token, GroupReply::Import(Err(ErrorCode::FENCED_STATE_EPOCH)))
+        let decision = move |coordinator: &mut GroupCoordinator, now, token| {
+            let Some(changes) = changes(&shard.image(), coordinator, &write, wanted) else {
+                return Output::reply(token, GroupReply::Import(Err(ErrorCode::FENCED_STATE_EPOCH)));
+            };
+            let mut output = coordinator.import_offsets(&changes, write.switch.is_some(), now, token);
+            if seals && output.records.is_empty() {
+                // No topic has an empty name, so this tombstone removes nothing.
+                output.records.push(GroupRecord::OffsetCommit(OffsetCommitKey::default(), None));
             }
+            output
         };
         let GroupReply::Import(progress) = operations::submit(host, partition, None, decision).await? else {
             return Err(ErrorCode::UNKNOWN_SERVER_ERROR);

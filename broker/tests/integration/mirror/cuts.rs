@@ -150,6 +150,29 @@ fn a_consistent_failover_installs_the_offsets_of_its_cut() {
 }
 
 #[test]
+fn a_consistent_failover_supersedes_the_uncommitted_records_of_a_former_coordinator() {
+    let source = Site::start(&[]);
+    let mut cluster = RunningCluster::start(3, &["offsets_topic_num_partitions=3", "low_space_bytes=1MiB"]);
+    run(&source, "topic create t --partitions 1");
+    brokerctl(&source, "produce t", &numbers(1..=3));
+    reset(&source, "g", 2);
+    create(cluster.node(1), &source, "");
+    await_cut(cluster.node(1), 0);
+    wait_until(|| offset_of(cluster.node(1), "g") == Some(2));
+    let column = |broker: &RunningBroker, name: &str| -> Vec<i64> {
+        let topic = json(broker, "topic describe __consumer_offsets");
+        topic["partitions"].as_array().into_iter().flatten().filter_map(|row| row[name].as_i64()).collect()
+    };
+    let (former, ends) = (column(cluster.node(1), "leader")[0], column(cluster.node(1), "log_end_offset"));
+    assert_eq!(cluster.terminate(former as usize), Some(0));
+
+    let target = cluster.node(cluster.running()[0]);
+    run(target, "mirror failover dr --consistent --wait 45");
+    assert_eq!(column(target, "log_end_offset")[0], ends[0] + 1);
+    assert_eq!(offset_of(target, "g"), Some(2));
+}
+
+#[test]
 fn the_end_of_a_drill_rewinds_the_groups_that_have_read_its_records() {
     let (source, target) = super::commands::mirrored_pair();
     run(&target, "mirror failover dr --keep-source --wait 45");
