@@ -111,6 +111,8 @@ pub(crate) struct Shard {
     pub(super) last_producer_id: Cell<i64>,
     /// The store's count of repaired segments at the last check, or `None` if the node was damaged then.
     pub(super) repaired_segments: Cell<Option<u64>>,
+    /// That count when a bit was last flipped under this process.
+    pub(super) repaired_before_flip: Cell<Option<u64>>,
     pub(super) broker_id: BrokerId,
     is_tracing: bool,
 }
@@ -169,6 +171,7 @@ impl Shard {
             rpc,
             last_producer_id: Cell::new(0),
             repaired_segments: Cell::new(None),
+            repaired_before_flip: Cell::new(None),
             broker_id,
             is_tracing,
         });

@@ -5,7 +5,7 @@ use std::ops::Range;
 use std::rc::Rc;
 
 use broker_engine::controller::ControllerConfig;
-use broker_engine::replication::FrameSizes;
+use broker_engine::replication::{FrameSizes, Host};
 use coord::group::Now;
 use coord::types::BrokerId;
 use storage::disk::SimDisk;
@@ -473,6 +473,7 @@ impl Machine {
         }
         damage::flip_in_batch(&self.disk, &batches[chosen], is_compacted, random).then(|| {
             self.damage_count.set(self.damage_count.get() + 1);
+            self.shard().repaired_before_flip.set(Some(self.shard().store().stats().repaired_segments));
             from..to
         })
     }

@@ -29,7 +29,10 @@ pub(super) async fn scrub(shard: &Rc<Shard>) {
     // If an undamaged node has repaired a segment since the last call, it has mistaken intact data for
     // damage.
     let repaired = (damage_count == 0).then_some(stats.repaired_segments);
-    if shard.repaired_segments.replace(repaired).zip(repaired).is_some_and(|(before, now)| before != now) {
+    // A write of a segment's last block can undo a flip on the disk, while the read cache keeps it.
+    let may_cache_flip = |repaired| shard.repaired_before_flip.get() == Some(repaired);
+    let counts = shard.repaired_segments.replace(repaired).zip(repaired);
+    if counts.is_some_and(|(before, now)| before != now && !may_cache_flip(before)) {
         shard.emit(Event::Violation(None, "an intact log was treated as damaged".to_owned()));
     }
     let is_due = shard.random.borrow_mut().one_in(if damage_count > 0 { 3 } else { 20 });
@@ -39,7 +42,7 @@ pub(super) async fn scrub(shard: &Rc<Shard>) {
     let logs = shard.store().partitions().into_iter().filter_map(|id| shard.store().partition(&id));
     let (damaged, intact): (Vec<_>, Vec<_>) = logs.partition(PartitionLog::is_damaged);
     if let Some(log) = damaged.first() {
-        if shard.disks.damage_count.get() == 0 {
+        if shard.disks.damage_count.get() == 0 && !may_cache_flip(stats.repaired_segments) {
             shard.emit(Event::Violation(Some(log.id()), format!("a log is damaged: {:?}", log.damage())));
         }
         return;

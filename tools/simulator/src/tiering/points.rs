@@ -45,11 +45,14 @@ impl World {
             |name: &str| RestorePointId::parse(file_name(name)).filter(|id| id.owner == backup.owner);
         let new: Vec<_> =
             bucket.borrow_mut().unchecked.extract_if(.., |name| parse_own(name).is_some()).collect();
-        for id in new
-            .iter()
-            .filter_map(|name| parse_own(name))
-            .filter(|id| bucket.borrow().points().kept.contains(id))
-        {
+        let mut ids: Vec<_> = new.iter().filter_map(|name| parse_own(name)).collect();
+        // A point whose upload was delayed becomes the fallback of the partial points that follow it.
+        for id in ids.clone() {
+            let bucket = bucket.borrow();
+            let later = bucket.checked.range(id..).map(|(later, _)| *later);
+            ids.extend(later.take_while(|later| later.owner == id.owner && !later.is_complete));
+        }
+        for id in ids.into_iter().filter(|id| bucket.borrow().points().kept.contains(id)) {
             let client = BucketClient::new(&bucket, None, 0);
             self.trace.note(|| format!("the bucket has {id:?}"));
             self.oracle
