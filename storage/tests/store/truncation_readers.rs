@@ -163,3 +163,28 @@ fn compacted_output_of_truncated_records_does_not_replace_newer_records() {
         assert!(missing.is_empty(), "seed {seed}: {missing:?} are not what was appended last");
     }
 }
+
+#[test]
+fn a_truncation_can_be_checked_during_appends() {
+    for seed in 0..20 {
+        let (disk, spec) = (SimDisk::new(seed), spec(0, &Rc::new(small_log_config())));
+        let mut run = Run::open(&disk, small_store_config(0, 1), vec![spec.clone()]).unwrap();
+        let (log, bytes) = (run.log(&spec), batch(BatchOptions::default(), 0, 1, 50, NOW));
+        for _ in 0..3 {
+            run.append_durably(&log, &bytes);
+        }
+        disk.set_latency(|_| yield_now().boxed_local());
+        let appends = async {
+            for _ in 0..30 {
+                append(&log, &bytes).unwrap();
+                for _ in 0..=seed % 4 {
+                    yield_now().await;
+                }
+            }
+        };
+        let (checked, ()) =
+            run.pool.run_until(join(run.store.check_truncation(&spec.id(), Offset(2)), appends));
+        checked.unwrap();
+        assert_eq!(log.offsets().log_end_offset, Offset(33));
+    }
+}

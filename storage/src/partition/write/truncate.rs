@@ -116,13 +116,17 @@ impl<D: Disk> ShardStore<D> {
     }
 
     /// Reads what [`truncate_to_last_batch`](Self::truncate_to_last_batch) would, and changes nothing. Damage that
-    /// this finds can still be repaired from another replica.
+    /// this finds can still be repaired from another replica. Appends may continue. Like a truncation, it flushes the
+    /// log and must not be canceled.
     ///
     /// # Errors
     /// As [`truncate_to`](Self::truncate_to).
     pub async fn check_truncation(&self, id: &TopicIdPartition, limit: Offset) -> Result<(), ReadError> {
         let log = self.shared.log_by_id(id).ok_or(ReadError::Deleted)?;
-        let _lock = log.lock_flushed().await?;
+        self.all_durable().await?;
+        let _lock = self.shared.lock_maintenance().await;
+        self.shared.check_healthy()?;
+        log.flush(self.shared.durable.get()).await?;
         log.state.borrow().check_available()?;
         let planned = async {
             match log.last_batch_end(limit).await? {

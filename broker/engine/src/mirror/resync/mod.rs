@@ -21,6 +21,7 @@ use coord::metadata::mirror::{
     LeaderEvent, LeaderReport, MirrorPartition, PartitionState, Problem, ProblemKind, Resync, Truncation,
 };
 use coord::planted::PlantedBug;
+use futures::channel::oneshot;
 use futures::future::LocalBoxFuture;
 use protocol::records::BatchError;
 use storage::{LeaderEpoch, PartitionLog, ReadError, TopicIdPartition};
@@ -145,6 +146,16 @@ impl<H: MirrorHost> Attempt<H> {
         is_current.then_some(()).ok_or(ResyncError::Outdated)
     }
 
+    /// Runs a step that writes to the log's files in its own task, so that it completes if the attempt is dropped.
+    async fn uncanceled(
+        &self,
+        step: impl Future<Output = Result<(), ResyncError>> + 'static,
+    ) -> Result<(), ResyncError> {
+        let (sender, receiver) = oneshot::channel();
+        self.host.spawn(Box::pin(async move { drop(sender.send(step.await)) }));
+        receiver.await.unwrap_or(Err(ResyncError::Outdated))
+    }
+
     async fn backoff(&self) -> Result<(), ResyncError> {
         self.host.sleep(self.host.mirrors().tick / 10).await;
         self.check_current()
@@ -190,7 +201,8 @@ impl<H: MirrorHost> Attempt<H> {
             return Ok(());
         }
         if (self.log.local_start_offset()..self.log.offsets().log_end_offset).contains(&truncation.end) {
-            self.host.store().check_truncation(&self.log.id(), truncation.end).await?;
+            let (host, id, end) = (Rc::clone(&self.host), self.log.id(), truncation.end);
+            self.uncanceled(async move { Ok(host.store().check_truncation(&id, end).await?) }).await?;
         }
         // The followers of a compacted log may discard all of theirs, and copy this one again.
         let has_followers = self.log.config().cleanup_compact && self.log.is_replicated();

@@ -3,7 +3,6 @@
 use std::rc::Rc;
 
 use coord::metadata::mirror::{LeaderEvent, Truncation};
-use futures::channel::oneshot;
 use storage::partition::Seed;
 
 use super::{Attempt, MirrorHost, ResyncError};
@@ -12,10 +11,8 @@ use crate::replication::replicas;
 
 impl<H: MirrorHost> Attempt<H> {
     pub(super) async fn truncate(self: &Rc<Self>, truncation: Truncation) -> Result<(), ResyncError> {
-        // A log's truncation must not be canceled, so it has its own task.
-        let ((sender, receiver), attempt) = (oneshot::channel(), Rc::clone(self));
-        self.host.spawn(Box::pin(async move { drop(sender.send(attempt.truncate_tiers(truncation).await)) }));
-        receiver.await.unwrap_or(Err(ResyncError::Outdated))?;
+        let attempt = Rc::clone(self);
+        self.uncanceled(async move { attempt.truncate_tiers(truncation).await }).await?;
         self.complete(LeaderEvent::Resynced).await
     }
 
