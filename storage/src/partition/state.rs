@@ -16,7 +16,7 @@ use std::{
 
 use crate::aborted::AbortedTxnEntry;
 use crate::clock::{MonotonicMs, WallClockMs};
-use crate::config::{LogConfig, WriteAccess};
+use crate::config::LogConfig;
 use crate::journal::Durability;
 use crate::partition::index::{IndexedBatch, SegmentIndex};
 use crate::partition::leader_epoch::LeaderEpochCache;
@@ -433,13 +433,6 @@ impl LogState {
         let log = &mut self.log;
         let stable_before = log.last_stable_offset();
         log.log_start = log.log_start.max(to);
-        // A copy may miss the marker of a transaction that its source has deleted. Its leader cannot end that
-        // transaction if it became a replica after the deletion, so no replica may wait for it.
-        if let Some(transactions) =
-            log.transactions.as_mut().filter(|_| log.config.access == WriteAccess::Copy)
-        {
-            transactions.forget_deleted(log.log_start, &mut log.producers);
-        }
         if log.last_stable_offset() > stable_before {
             log.waiters.wake_all();
         }
@@ -457,8 +450,7 @@ impl LogState {
     /// Removes the producers that have been idle for `expiration_ms` and have no open transaction.
     pub(crate) fn expire_producers(&mut self, now_ms: MonotonicMs, expiration_ms: i64) {
         self.log.producers.expire(now_ms, expiration_ms);
-        // A recovery or a truncation may have restored a deleted transaction.
-        self.advance_log_start(self.log.log_start);
+        self.log.check_invariants();
     }
 
     /// Evicts up to `count` of the least recently active producers, and returns their number.

@@ -180,19 +180,6 @@ impl Transactions {
         }
     }
 
-    /// Forgets the open transactions whose records are all below `log_start`.
-    pub(crate) fn forget_deleted(&mut self, log_start: Offset, producers: &mut ProducerStates) {
-        self.unstable.retain(|start, unstable| match unstable {
-            UnstableTransaction::Open { producer_id, .. } if *start < log_start => {
-                let deleted = producers.get(*producer_id).filter(|entry| entry.last_offset < log_start);
-                let Some(entry) = deleted.cloned() else { return true };
-                producers.put(ProducerEntry { transaction_start: None, ..entry });
-                false
-            }
-            _ => true,
-        });
-    }
-
     /// Implements [`PlantedBug::LsoPassesUncommittedMarker`](crate::planted::PlantedBug): treats every marker
     /// as replicated.
     pub(crate) fn remove_ended(&mut self) {

@@ -9,7 +9,6 @@ use storage::{
     ActiveProducer, AppendError, AppendOutcome, LogConfig, Offset, OpenTransaction, PartitionLog,
     PartitionSpec, ProducerId,
     clock::{MonotonicMs, ValidatedWallClockMs, WallClockMs},
-    config::WriteAccess,
     disk::{Disk, SimDisk, sim::Survival},
     journal::Durability,
     partition::{RecordSource, RepairFetch},
@@ -122,28 +121,6 @@ fn a_transaction_holds_the_last_stable_offset_until_its_marker_is_committed() {
     let state = producer(&log, 7).unwrap();
     let fields = (state.producer_epoch, state.last_sequence, state.last_offset.0, state.coordinator_epoch);
     assert_eq!(fields, (1, -1, 6, Some(0)));
-}
-
-#[test]
-fn only_a_copy_forgets_a_transaction_whose_records_are_all_deleted() {
-    for (access, is_forgotten) in [(WriteAccess::Open, false), (WriteAccess::Copy, true)] {
-        let (disk, spec) = (SimDisk::new(1), spec(0, &Rc::new(LogConfig { access, ..small_log_config() })));
-        let (mut run, log) = open(&disk, &spec);
-        for options in [data(7, 0, 0, true), BatchOptions::default()] {
-            append_as(&log, &batch(options, 0, 2, 60, NOW), Origin::Replication, TXN_V1).unwrap();
-        }
-        all_durable(&mut run);
-        run.pool.run_until(log.delete_records(Offset(1))).unwrap();
-        assert_eq!(last_stable_offset(&log), 1);
-        run.pool.run_until(log.delete_records(Offset(2))).unwrap();
-        let state = |log: &PartitionLog<SimDisk>| {
-            (log.open_transaction(ProducerId(7)).is_none(), last_stable_offset(log))
-        };
-        let expected = (is_forgotten, if is_forgotten { 4 } else { 2 });
-        assert_eq!(state(&log), expected);
-        let (_run, recovered) = open(&disk.crash(Survival::Everything, 0), &spec);
-        assert_eq!(state(&recovered), expected);
-    }
 }
 
 #[test]
