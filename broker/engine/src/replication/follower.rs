@@ -202,7 +202,8 @@ async fn handle_append<H: Host>(
                 if let Err(error) = append_one(host, hosted, batch).await {
                     return fail_replica(host, hosted, error);
                 }
-                if batch.next_offset() <= append.high_watermark.0 {
+                // A new leader's high watermark may be below what it has compacted.
+                if batch.next_offset() <= append.high_watermark.0 || batch.leader_epoch() < append.leader_epoch.0 {
                     hosted.log.on_batch_caught_up(batch);
                 }
                 host.on_replica_event(hosted, ReplicaEvent::Stored(batch.bytes()));
