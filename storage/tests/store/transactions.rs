@@ -433,17 +433,67 @@ fn a_log_that_has_no_directory_yet_has_no_stash_to_discard() {
     run.pool.run_until(log.discard_stash()).unwrap();
 }
 
+struct EmptyPeer;
+
+impl RecordSource for EmptyPeer {
+    async fn fetch(&self, offsets: Range<Offset>) -> RepairFetch {
+        RepairFetch::Unavailable { until: offsets.end }
+    }
+    async fn fetch_from_leader(&self, _: Range<Offset>) -> Option<RepairFetch> {
+        None
+    }
+}
+
+#[test]
+fn a_truncation_reopens_no_transaction_that_the_leader_has_deleted() {
+    for (leader_start, is_reopened) in [(2, true), (3, false)] {
+        let (mut run, log) = open(&SimDisk::new(1), &replicated(small_log_config()));
+        produce(&log, data(7, 0, 0, true), 3).unwrap();
+        produce(&log, BatchOptions::default(), 1).unwrap();
+        end_txn(&log, (7, 1), true, 3, TXN_V2).unwrap();
+        all_durable(&mut run);
+        log.advance_high_watermark(Offset(5));
+        let id = log.id();
+        let truncated = run.store.truncate_to_last_batch(&id, Offset::ZERO, Offset(4), Offset(leader_start));
+        assert_eq!(run.pool.run_until(truncated).unwrap(), Offset(4));
+        assert_eq!(log.open_transaction(ProducerId(7)).is_some(), is_reopened);
+        assert_eq!(last_stable_offset(&log), if is_reopened { 0 } else { 4 });
+    }
+}
+
+#[test]
+fn a_truncation_reopens_no_transaction_whose_marker_is_missing() {
+    let (disk, spec) = (SimDisk::new(1), replicated(small_log_config()));
+    let (mut run, log) = open(&disk, &spec);
+    produce(&log, data(7, 0, 0, true), 1).unwrap();
+    end_txn(&log, (7, 1), true, 3, TXN_V2).unwrap();
+    for _ in 0..2 {
+        produce(&log, BatchOptions::default(), 1).unwrap();
+    }
+    all_durable(&mut run);
+    log.advance_high_watermark(Offset(4));
+    drop(log);
+    run.shutdown();
+    let segment = disk
+        .files()
+        .into_iter()
+        .find(|path| {
+            path.extension().is_some_and(|it| it == "log") && path.starts_with(format!("{DATA}/topics"))
+        })
+        .unwrap();
+    let first_bytes = BatchView::parse(&disk.content(&segment).unwrap()).unwrap().size();
+    disk.corrupt(&segment, first_bytes as u64 + 30, 1);
+    let (mut run, log) = open(&disk, &spec);
+    run.pool.run_until(log.verify_segment(Offset::ZERO, async |_| ())).unwrap();
+    run.pool.run_until(run.store.repair(&log, &EmptyPeer)).unwrap();
+    assert_eq!(log.damage().missing[0], Offset(1)..Offset(2));
+    log.advance_high_watermark(Offset(4));
+    run.pool.run_until(run.store.truncate_to(&spec.id(), Offset(3))).unwrap();
+    assert_eq!(log.open_transaction(ProducerId(7)), None);
+}
+
 #[test]
 fn a_truncation_does_not_need_the_missing_records_that_it_removes() {
-    struct EmptyPeer;
-    impl RecordSource for EmptyPeer {
-        async fn fetch(&self, offsets: Range<Offset>) -> RepairFetch {
-            RepairFetch::Unavailable { until: offsets.end }
-        }
-        async fn fetch_from_leader(&self, _: Range<Offset>) -> Option<RepairFetch> {
-            None
-        }
-    }
     let (disk, spec) =
         (SimDisk::new(1), replicated(LogConfig { segment_bytes: 4 << 10, ..small_log_config() }));
     let (mut run, log) = open(&disk, &spec);

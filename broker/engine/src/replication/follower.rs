@@ -177,7 +177,9 @@ async fn handle_append<H: Host>(
             ReplicaEvent::Received { from, append, batches: &spans, outcome: &outcome },
         );
         let AppendOutcome::Diverged { common_end } = outcome else { break outcome };
-        if let Err(error) = truncate_divergent_tail(host, hosted, common_end, &mut effects).await {
+        if let Err(error) =
+            truncate_divergent_tail(host, hosted, common_end, *consumer_start_offset, &mut effects).await
+        {
             return fail_replica(host, hosted, error);
         }
     };
@@ -203,7 +205,9 @@ async fn handle_append<H: Host>(
                     return fail_replica(host, hosted, error);
                 }
                 // A new leader's high watermark may be below what it has compacted.
-                if batch.next_offset() <= append.high_watermark.0 || batch.leader_epoch() < append.leader_epoch.0 {
+                if batch.next_offset() <= append.high_watermark.0
+                    || batch.leader_epoch() < append.leader_epoch.0
+                {
                     hosted.log.on_batch_caught_up(batch);
                 }
                 host.on_replica_event(hosted, ReplicaEvent::Stored(batch.bytes()));
@@ -243,13 +247,15 @@ async fn truncate_divergent_tail<H: Host>(
     host: &Rc<H>,
     hosted: &HostedReplica<H::Disk>,
     common_end: Offset,
+    leader_start: Offset,
     effects: &mut Vec<Effect>,
 ) -> Result<(), ReadError> {
     let floor = hosted.replica.borrow().log().start();
     // A mirror's resync may have removed the records that superseded earlier ones, which the leader still has.
     // The log does not know how far the compaction of the replica that it has copied had reached.
     let common_end = if hosted.log.may_be_compacted_beyond(floor) { floor } else { common_end };
-    let truncate = async || host.store().truncate_to_last_batch(&hosted.id, floor, common_end).await;
+    let truncate =
+        async || host.store().truncate_to_last_batch(&hosted.id, floor, common_end, leader_start).await;
     let end = retry_while_blocked(host, hosted, truncate).await?;
     if end <= common_end {
         hosted.replica.borrow_mut().on_truncated(end);

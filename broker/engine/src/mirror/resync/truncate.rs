@@ -47,7 +47,10 @@ impl<H: MirrorHost> Attempt<H> {
                 store.restart_at(&id, truncation.end).await?
             }
             None if truncation.end >= log.offsets().log_end_offset => {}
-            None => drop(store.truncate_to_last_batch(&id, log.first_batch_offset(), truncation.end).await?),
+            None => {
+                let (floor, start) = (log.first_batch_offset(), log.offsets().log_start_offset);
+                store.truncate_to_last_batch(&id, floor, truncation.end, start).await?;
+            }
         }
         self.host.on_truncation(log, true);
         Ok(())
