@@ -70,8 +70,7 @@ async fn clean_one(shard: &Rc<Shard>) -> bool {
     let Some(log) = shard.store().partition(&report.partition) else { return true };
     let truncations = log.truncations_and_repairs();
     match read_up_to(&log, report.clean_end).await {
-        // A truncation may also have completed before `clean_next` returned.
-        Ok(_) if log.truncations_and_repairs() != truncations || log.clean_end() < report.clean_end => {}
+        Ok(_) if log.truncations_and_repairs() != truncations => {}
         Ok(retained) => shard.emit(Event::Compacted(log.id(), retained)),
         Err(ReadError::Offline(reason)) => {
             shard.emit(Event::Violation(Some(log.id()), format!("a compacted log cannot be read: {reason}")));

@@ -51,8 +51,9 @@ pub(super) async fn scrub(shard: &Rc<Shard>) {
         return;
     }
     for log in intact {
+        let truncations = log.truncations_and_repairs();
         let Ok(content) = read_up_to(&log, log.offsets().high_watermark).await else { return };
-        if log.is_damaged() {
+        if log.is_damaged() || log.truncations_and_repairs() != truncations {
             return;
         }
         shard.emit(Event::committed_content(&log, content));
