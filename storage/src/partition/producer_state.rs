@@ -348,13 +348,6 @@ impl ProducerStates {
         removed
     }
 
-    /// Forgets the open transactions that have no record at or after `offset`.
-    pub(crate) fn forget_transactions_below(&mut self, offset: Offset) {
-        for tracked in self.by_id.values_mut().filter(|tracked| tracked.entry.last_offset < offset) {
-            tracked.entry.transaction_start = None;
-        }
-    }
-
     /// Removes the producers that have been idle for `expiration_ms`, as measured between calls of this
     /// function, except those with an open transaction. Returns the number removed.
     pub fn expire(&mut self, now_ms: MonotonicMs, expiration_ms: i64) -> usize {

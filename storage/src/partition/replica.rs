@@ -126,6 +126,14 @@ impl<D: Disk> PartitionLog<D> {
         self.inner.state.borrow_mut().set_high_watermark_mode(mode);
     }
 
+    /// Forgets the open transactions whose records the leader has deleted. A follower of a tiered log cannot
+    /// tell that from its own log start offset.
+    pub fn forget_deleted_transactions(&self, leader_start: Offset) {
+        let mut state = self.inner.state.borrow_mut();
+        let start = leader_start.min(state.log_start);
+        state.forget_transactions_below(start);
+    }
+
     /// Advances the log start offset to the leader's, but not beyond the log end. Does not wait for
     /// durability: after a crash, the leader sends the offset again.
     ///

@@ -436,6 +436,16 @@ impl LogState {
         if log.last_stable_offset() > stable_before {
             log.waiters.wake_all();
         }
+        self.forget_transactions_below(self.visible_start());
+    }
+
+    /// Forgets the open transactions whose records are all below `start`, and so deleted. A replica or mirror
+    /// that begins at `start` does not know them, so it would write no marker for them in a failover.
+    pub(crate) fn forget_transactions_below(&mut self, start: Offset) {
+        let log = &mut self.log;
+        if log.transactions.as_mut().is_some_and(|it| it.forget_below(start, &mut log.producers)) {
+            log.waiters.wake_all();
+        }
         log.check_invariants();
     }
 
@@ -450,7 +460,8 @@ impl LogState {
     /// Removes the producers that have been idle for `expiration_ms` and have no open transaction.
     pub(crate) fn expire_producers(&mut self, now_ms: MonotonicMs, expiration_ms: i64) {
         self.log.producers.expire(now_ms, expiration_ms);
-        self.log.check_invariants();
+        // The log start may have moved in the bucket, or a recovery may have restored a deleted transaction.
+        self.forget_transactions_below(self.visible_start());
     }
 
     /// Evicts up to `count` of the least recently active producers, and returns their number.

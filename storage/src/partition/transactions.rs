@@ -4,7 +4,7 @@
 //! The last stable offset depends only on the log below the high watermark. It is the first offset of the
 //! oldest transaction that has no marker there, or else the high watermark. It is therefore the same on all
 //! replicas with the same high watermark, and moves back only if the high watermark does. A transaction whose
-//! marker is at or above the high watermark still counts as open.
+//! marker is at or above the high watermark still counts as open. One whose records are all deleted does not.
 //!
 //! When a transaction begins or ends at or above the high watermark, the producer's previous state is kept
 //! until the high watermark passes that offset, because a truncation may have to restore it.
@@ -178,6 +178,18 @@ impl Transactions {
                 self.unstable.remove(&start);
             }
         }
+    }
+
+    /// Forgets the open transactions whose records are all below `offset`. Returns whether there were any.
+    pub(crate) fn forget_below(&mut self, offset: Offset, producers: &mut ProducerStates) -> bool {
+        let forgotten = self.unstable.extract_if(..offset, |_, unstable| {
+            let UnstableTransaction::Open { producer_id, .. } = unstable else { return false };
+            let deleted = producers.get(*producer_id).filter(|entry| entry.last_offset < offset);
+            let Some(entry) = deleted.cloned() else { return false };
+            producers.put(ProducerEntry { transaction_start: None, ..entry });
+            true
+        });
+        forgotten.count() > 0
     }
 
     /// Implements [`PlantedBug::LsoPassesUncommittedMarker`](crate::planted::PlantedBug): treats every marker

@@ -575,12 +575,7 @@ fn a_log_that_is_truncated_within_a_gap_ends_with_a_batch() {
                 );
             }
             let id = spec.id();
-            let end = run.pool.run_until(run.store.truncate_to_last_batch(
-                &id,
-                Offset(floor),
-                Offset(limit),
-                Offset::ZERO,
-            ));
+            let end = run.pool.run_until(run.store.truncate_to_last_batch(&id, Offset(floor), Offset(limit)));
             assert_eq!(end.unwrap(), Offset(expected), "{value_bytes} {floor} {limit}");
             drop(run);
             let (_run, log, _) = open(&disk.crash(Survival::AnySubset, 1));

@@ -124,6 +124,29 @@ fn a_transaction_holds_the_last_stable_offset_until_its_marker_is_committed() {
 }
 
 #[test]
+fn a_transaction_whose_records_are_all_deleted_holds_nothing_back_until_it_continues() {
+    let (disk, spec) = (SimDisk::new(1), spec(0, &Rc::new(small_log_config())));
+    let (mut run, log) = open(&disk, &spec);
+    produce(&log, data(7, 0, 0, true), 2).unwrap();
+    produce(&log, BatchOptions::default(), 2).unwrap();
+    all_durable(&mut run);
+    run.pool.run_until(log.delete_records(Offset(1))).unwrap();
+    assert_eq!(last_stable_offset(&log), 1);
+    run.pool.run_until(log.delete_records(Offset(2))).unwrap();
+    let (_run, recovered) = open(&disk.crash(Survival::Everything, 0), &spec);
+    for log in [&log, &recovered] {
+        assert_eq!((log.open_transaction(ProducerId(7)), last_stable_offset(log)), (None, 4));
+    }
+
+    produce(&log, data(7, 0, 2, true), 1).unwrap();
+    all_durable(&mut run);
+    assert_eq!(last_stable_offset(&log), 4);
+    end_txn(&log, (7, 1), false, 3, TXN_V2).unwrap();
+    all_durable(&mut run);
+    assert_eq!(last_stable_offset(&log), 6);
+}
+
+#[test]
 fn a_non_transactional_batch_during_a_transaction_is_rejected_and_a_duplicate_is_not() {
     let disk = SimDisk::new(1);
     let (_run, log) = open(&disk, &spec(0, &Rc::new(small_log_config())));
@@ -445,7 +468,7 @@ impl RecordSource for EmptyPeer {
 }
 
 #[test]
-fn a_truncation_reopens_no_transaction_that_the_leader_has_deleted() {
+fn a_truncation_reopens_no_transaction_whose_records_are_all_deleted() {
     for (leader_start, is_reopened) in [(2, true), (3, false)] {
         let (mut run, log) = open(&SimDisk::new(1), &replicated(small_log_config()));
         produce(&log, data(7, 0, 0, true), 3).unwrap();
@@ -453,11 +476,10 @@ fn a_truncation_reopens_no_transaction_that_the_leader_has_deleted() {
         end_txn(&log, (7, 1), true, 3, TXN_V2).unwrap();
         all_durable(&mut run);
         log.advance_high_watermark(Offset(5));
-        let id = log.id();
-        let truncated = run.store.truncate_to_last_batch(&id, Offset::ZERO, Offset(4), Offset(leader_start));
-        assert_eq!(run.pool.run_until(truncated).unwrap(), Offset(4));
+        log.advance_log_start(Offset(leader_start)).unwrap();
+        run.pool.run_until(run.store.truncate_to(&log.id(), Offset(4))).unwrap();
         assert_eq!(log.open_transaction(ProducerId(7)).is_some(), is_reopened);
-        assert_eq!(last_stable_offset(&log), if is_reopened { 0 } else { 4 });
+        assert_eq!(last_stable_offset(&log), if is_reopened { 2 } else { 4 });
     }
 }
 

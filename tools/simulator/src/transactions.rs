@@ -87,7 +87,7 @@ struct OpenTransaction {
     /// Whether the transaction commits the group's offset in this partition.
     has_offset: bool,
     batches: Vec<Offset>,
-    /// Whether all its records were deleted before a truncation, so that replicas cannot rebuild its state.
+    /// Whether all its records may have been deleted from a copy, whose replicas then forget it.
     may_be_forgotten: bool,
 }
 
@@ -324,9 +324,14 @@ impl Transactions {
         let mut rebuilt =
             Transactions { local_generations: Some(BTreeSet::new()), ..Transactions::default() };
         batches.iter().for_each(|batch| drop(rebuilt.on_committed(id, batch)));
-        let mut partition = rebuilt.partitions.remove(&id).unwrap_or_default();
-        partition.open.values_mut().for_each(|open| open.may_be_forgotten = open.end <= log_start);
-        self.partitions.insert(id, partition);
+        self.partitions.insert(id, rebuilt.partitions.remove(&id).unwrap_or_default());
+        self.on_copy_trimmed(id, log_start);
+    }
+
+    /// Notes that a copy may have deleted its records before `log_start`.
+    pub(crate) fn on_copy_trimmed(&mut self, id: TopicIdPartition, log_start: Offset) {
+        let open = self.partitions.get_mut(&id).into_iter().flat_map(|partition| partition.open.values_mut());
+        open.for_each(|open| open.may_be_forgotten |= open.end <= log_start);
     }
 
     /// Whether the transactional batch at `offset` was committed, or `None` if it has no marker.

@@ -177,9 +177,7 @@ async fn handle_append<H: Host>(
             ReplicaEvent::Received { from, append, batches: &spans, outcome: &outcome },
         );
         let AppendOutcome::Diverged { common_end } = outcome else { break outcome };
-        if let Err(error) =
-            truncate_divergent_tail(host, hosted, common_end, *consumer_start_offset, &mut effects).await
-        {
+        if let Err(error) = truncate_divergent_tail(host, hosted, common_end, &mut effects).await {
             return fail_replica(host, hosted, error);
         }
     };
@@ -218,6 +216,7 @@ async fn handle_append<H: Host>(
             if let Err(error) = hosted.log.advance_log_start(release::permitted_start(hosted, start)) {
                 broker_log::debug!(partition = %hosted.id, %error, "cannot advance the log start offset");
             }
+            hosted.log.forget_deleted_transactions(*consumer_start_offset);
             log_start::report(host, hosted, append);
         }
     }
@@ -247,15 +246,13 @@ async fn truncate_divergent_tail<H: Host>(
     host: &Rc<H>,
     hosted: &HostedReplica<H::Disk>,
     common_end: Offset,
-    leader_start: Offset,
     effects: &mut Vec<Effect>,
 ) -> Result<(), ReadError> {
     let floor = hosted.replica.borrow().log().start();
     // A mirror's resync may have removed the records that superseded earlier ones, which the leader still has.
     // The log does not know how far the compaction of the replica that it has copied had reached.
     let common_end = if hosted.log.may_be_compacted_beyond(floor) { floor } else { common_end };
-    let truncate =
-        async || host.store().truncate_to_last_batch(&hosted.id, floor, common_end, leader_start).await;
+    let truncate = async || host.store().truncate_to_last_batch(&hosted.id, floor, common_end).await;
     let end = retry_while_blocked(host, hosted, truncate).await?;
     if end <= common_end {
         hosted.replica.borrow_mut().on_truncated(end);

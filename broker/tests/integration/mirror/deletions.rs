@@ -3,9 +3,7 @@
 use super::accidents::await_unhealthy;
 use super::commands::{assert_has, mirrored_pair};
 use super::*;
-use crate::client::Client;
-use crate::harness::brokerctl::{json, numbers};
-use crate::transactions::producer::{Producer, Protocol};
+use crate::harness::brokerctl::numbers;
 
 #[track_caller]
 fn await_records(broker: &RunningBroker, expected: &str) {
@@ -130,22 +128,6 @@ fn records_that_a_drill_has_compacted_are_copied_again() {
     run(&west, "mirror resync dr --wait 45");
     await_records(&west, &numbers(1..=600));
     wait_until(|| try_brokerctl(&west, "cluster --check", "").is_ok());
-}
-
-#[test]
-fn a_copy_keeps_the_records_of_an_open_transaction_until_it_has_the_marker() {
-    let (east, west) = mirrored_pair();
-    let mut client = Client::new(&east);
-    let mut producer = Producer::init(&mut client, Protocol::New);
-    wait_until(|| producer.write(&mut client, 0, "open").is_none());
-    brokerctl(&east, "produce t", "5\n");
-    run(&east, "records delete t --before 5 --execute");
-    let log_start = || json(&west, "topic describe t")["partitions"][0]["log_start_offset"].as_i64();
-    wait_until(|| log_start() > Some(0));
-    assert_eq!(log_start(), Some(3));
-
-    assert!(producer.end(&mut client, true).is_none());
-    wait_until(|| log_start() == Some(5));
 }
 
 #[test]

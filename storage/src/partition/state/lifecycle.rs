@@ -65,7 +65,7 @@ impl LogState {
         log.swap_count += 1;
         log.truncations_and_repairs += 1;
         log.waiters.wake_all();
-        log.check_invariants();
+        self.forget_transactions_below(self.visible_start());
         self.on_segments_changed();
     }
 

@@ -36,7 +36,7 @@ enum TruncationTarget<'a> {
     /// Removes the records from this offset on.
     At(Offset),
     /// The log ends with its last batch below `limit`, but not before `floor`.
-    LastBatch { floor: Offset, limit: Offset, leader_start: Offset },
+    LastBatch { floor: Offset, limit: Offset },
     /// Removes all records, and restarts the log at this offset.
     RestartAt(Offset, &'a Seed),
     /// Replaces the whole log with the stash.
@@ -104,9 +104,6 @@ impl<D: Disk> ShardStore<D> {
     /// end of a log that ends in a gap. Does nothing if retention has passed `limit`. Returns the log end
     /// offset.
     ///
-    /// Forgets the open transactions whose records are all below `leader_start`, the leader's log start offset.
-    /// A replica or mirror that started there does not know them, so their markers might never be written.
-    ///
     /// # Errors
     /// As [`truncate_to`](Self::truncate_to).
     pub async fn truncate_to_last_batch(
@@ -114,9 +111,8 @@ impl<D: Disk> ShardStore<D> {
         id: &TopicIdPartition,
         floor: Offset,
         limit: Offset,
-        leader_start: Offset,
     ) -> Result<Offset, ReadError> {
-        self.truncate(id, TruncationTarget::LastBatch { floor, limit, leader_start }).await
+        self.truncate(id, TruncationTarget::LastBatch { floor, limit }).await
     }
 
     /// Reads what [`truncate_to_last_batch`](Self::truncate_to_last_batch) would, and changes nothing. Damage that
@@ -135,7 +131,7 @@ impl<D: Disk> ShardStore<D> {
         let planned = async {
             match log.last_batch_end(limit).await? {
                 to if to > limit => Ok(()),
-                to => log.plan_truncation(to, Offset::ZERO).await.map(drop),
+                to => log.plan_truncation(to).await.map(drop),
             }
         };
         planned.await.inspect_err(|error| log.on_read_error(error))
@@ -199,12 +195,12 @@ impl<D: Disk> ShardStore<D> {
         );
         let (mut stash, on_error) = (None, |error: &ReadError| log.on_read_error(error));
         let truncation = match target {
-            TruncationTarget::At(to) => log.plan_truncation(to, Offset::ZERO).await.inspect_err(on_error)?,
+            TruncationTarget::At(to) => log.plan_truncation(to).await.inspect_err(on_error)?,
             // Under the lock, so that the cleaner cannot remove the batch that was found.
-            TruncationTarget::LastBatch { floor, limit, leader_start } => {
+            TruncationTarget::LastBatch { floor, limit } => {
                 match log.last_batch_end(limit).await.inspect_err(on_error)?.max(floor) {
                     to if to > limit => return Ok(log.state.borrow().log_end),
-                    to => log.plan_truncation(to, leader_start).await.inspect_err(on_error)?,
+                    to => log.plan_truncation(to).await.inspect_err(on_error)?,
                 }
             }
             TruncationTarget::RestartAt(offset, seed) => Truncation {
@@ -372,9 +368,8 @@ impl<D: Disk> LogInner<D> {
         Ok(self.state.borrow().first_batch_offset())
     }
 
-    /// Computes the state of the log after a truncation to `to`, without the transactions that end before
-    /// `deleted_below`.
-    async fn plan_truncation(&self, to: Offset, deleted_below: Offset) -> Result<Truncation, ReadError> {
+    /// Computes the state of the log after a truncation to `to`.
+    async fn plan_truncation(&self, to: Offset) -> Result<Truncation, ReadError> {
         let (mut segments, log_start, mut epochs) = {
             let state = self.state.borrow();
             // Batch boundaries in a corrupt segment cannot be trusted until it is repaired.
@@ -400,8 +395,7 @@ impl<D: Disk> LogInner<D> {
             *last = SegmentMeta { size, max_timestamp: None, revision: 0, txn_index_crc: None, ..*last };
         }
         epochs.truncate_from_end(to);
-        let (mut producers, undo) = self.producers_at(to, &segments).await?;
-        producers.forget_transactions_below(deleted_below);
+        let (producers, undo) = self.producers_at(to, &segments).await?;
         let transactions = Transactions::restore(&producers, undo, aborted);
         let log_start = log_start.min(to);
         Ok(Truncation { end: to, log_start, segments, is_last_shorter, epochs, producers, transactions })
@@ -429,10 +423,9 @@ impl<D: Disk> LogInner<D> {
             // undo entries. Damage may have removed a marker from the segments, so unaffected entries stay.
             let before = std::mem::take(&mut producers);
             self.replay_producers(&mut producers, |_| true, segments).await?;
-            before
-                .entries()
-                .filter(|entry| entry.last_offset < to)
-                .for_each(|entry| producers.put(entry.clone()));
+            for entry in before.entries().filter(|entry| entry.last_offset < to) {
+                producers.put(entry.clone());
+            }
         } else {
             let unknown = producers.truncate(to);
             if !unknown.is_empty() {

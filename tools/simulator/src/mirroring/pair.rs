@@ -291,6 +291,7 @@ impl Pair {
             if let Some(start) = source.map(|source| source.requested_log_start).filter(is_followed) {
                 let own = &mut self.worlds[side].oracle.history_mut(id).requested_log_start;
                 *own = start.max(*own);
+                self.worlds[side].oracle.transactions.on_copy_trimmed(id, start);
             }
         }
         let mut delay_us = self.profile.latency_us + self.worlds[side].network.delay_us(&mut self.random);

@@ -9,7 +9,7 @@ use coord::metadata::mirror::{Definition, LeaderEvent, MirrorStatus, Problem, Pr
 use coord::mirror::ProducerIdMap;
 use futures::FutureExt;
 use futures::future::{join, join_all};
-use storage::{LogOffsets, Offset, TopicIdPartition, WakeSignal};
+use storage::{Offset, TopicIdPartition, WakeSignal};
 
 use super::fetcher::{self, Inbox};
 use super::partition::Partition;
@@ -24,8 +24,6 @@ const METADATA_TICKS_MAX: i64 = 30;
 const STALL_TICKS: i64 = 3;
 /// How often a compacted partition stores its progress within `delete.retention.ms`.
 const CHECKPOINTS_PER_RETENTION: i64 = 8;
-/// How long an open transaction may delay deletions: longer than Kafka's default limit of 15 minutes.
-const TRANSACTION_TICKS_MAX: i64 = 20 * 60;
 
 pub(super) struct Link {
     definition: Definition,
@@ -191,8 +189,8 @@ fn due_log_start(host: &impl MirrorHost, partition: &Partition) -> Option<Offset
     let source_start =
         partition.source_start.get().filter(|start| start.0 > 0 && partition.is_verified.get())?;
     let offsets = host.store().partition(&partition.id)?.offsets();
-    let start = deletable_end(host, partition, source_start, &offsets);
-    let start = Some(start).filter(|start| *start > offsets.log_start_offset)?;
+    let start =
+        Some(source_start.min(offsets.high_watermark)).filter(|start| *start > offsets.log_start_offset)?;
     let image = host.image();
     let (mirror, state) = partition.state(&image).filter(|_| partition.is_copying(&image))?;
     let limit = match &mirror.cut {
@@ -202,24 +200,6 @@ fn due_log_start(host: &impl MirrorHost, partition: &Partition) -> Option<Offset
         _ => start,
     };
     Some(start.min(limit)).filter(|start| *start > offsets.log_start_offset.max(state.kept_below))
-}
-
-/// Limits a deletion to the last stable offset, unless a transaction hangs. A replica that is added later must
-/// find the records of each open transaction, because it has to end it if the source deletes its marker too.
-fn deletable_end(
-    host: &impl MirrorHost,
-    partition: &Partition,
-    wanted: Offset,
-    offsets: &LogOffsets,
-) -> Offset {
-    let (wanted, stable_end) = (wanted.min(offsets.high_watermark), offsets.last_stable_offset);
-    let delayed = partition.delayed_deletion.take().filter(|(offset, _)| *offset == stable_end);
-    if wanted <= stable_end {
-        return wanted;
-    }
-    let (_, since_ms) = delayed.unwrap_or((stable_end, host.now_ms()));
-    partition.delayed_deletion.set(Some((stable_end, since_ms)));
-    if host.now_ms() - since_ms > ticks_ms(host, TRANSACTION_TICKS_MAX) { wanted } else { stable_end }
 }
 
 /// A failure is retried on the next tick.

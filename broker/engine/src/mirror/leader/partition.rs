@@ -49,8 +49,6 @@ pub(super) struct Partition {
     pub caught_up_ms: Cell<Option<i64>>,
     /// When the source was last found to have deleted records that were not copied.
     pub missed_ms: Cell<Option<MonotonicMs>>,
-    /// The last stable offset at which a deletion waits, and since when.
-    pub delayed_deletion: Cell<Option<(Offset, MonotonicMs)>>,
     /// A divergence that the metadata does not have yet.
     pub divergence: RefCell<Option<Divergence>>,
     pub problem: RefCell<Option<Problem>>,
@@ -77,7 +75,6 @@ impl Partition {
             contact_ms: Cell::default(),
             caught_up_ms: Cell::default(),
             missed_ms: Cell::default(),
-            delayed_deletion: Cell::default(),
             divergence: RefCell::default(),
             problem: RefCell::default(),
         }

@@ -47,10 +47,7 @@ impl<H: MirrorHost> Attempt<H> {
                 store.restart_at(&id, truncation.end).await?
             }
             None if truncation.end >= log.offsets().log_end_offset => {}
-            None => {
-                let (floor, start) = (log.first_batch_offset(), log.offsets().log_start_offset);
-                store.truncate_to_last_batch(&id, floor, truncation.end, start).await?;
-            }
+            None => drop(store.truncate_to_last_batch(&id, log.first_batch_offset(), truncation.end).await?),
         }
         self.host.on_truncation(log, true);
         Ok(())
