@@ -3,7 +3,9 @@
 use super::accidents::await_unhealthy;
 use super::commands::{assert_has, mirrored_pair};
 use super::*;
+use crate::client::Client;
 use crate::harness::brokerctl::numbers;
+use crate::transactions::producer::{Producer, Protocol};
 
 #[track_caller]
 fn await_records(broker: &RunningBroker, expected: &str) {
@@ -83,6 +85,26 @@ fn a_failback_keeps_the_records_that_the_other_cluster_lacked_when_it_took_over(
 
     run(&west, "records delete t --before 2 --execute");
     await_records(&east, &numbers(3..=4));
+}
+
+#[test]
+fn a_failback_saves_a_transaction_that_the_other_cluster_has_deleted_and_never_ends() {
+    let (east, west) = mirrored_pair();
+    let mut client = Client::new(&east);
+    let mut producer = Producer::init(&mut client, Protocol::New);
+    wait_until(|| producer.write(&mut client, 0, "open").is_none());
+    brokerctl(&east, "produce t", "4\n");
+    await_copied(&west, &east, "t");
+    run(&west, "mirror failover dr --keep-source --wait 45");
+    run(&west, "records delete t --before 4 --execute");
+    run(&west, "mirror failback dr --wait 45");
+    run(&west, "mirror failover dr --wait 45");
+    await_state(&east, "fenced");
+    brokerctl(&west, "produce t", "5\n");
+
+    run(&west, "mirror failback dr --wait 45");
+    await_records(&east, &numbers(4..=5));
+    assert_has(&run(&east, "consume t.diverged"), &[&numbers(1..=3)]);
 }
 
 #[test]

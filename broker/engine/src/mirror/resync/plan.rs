@@ -46,7 +46,13 @@ impl<H: MirrorHost> Attempt<H> {
                 self.find_common_end(limit.unwrap_or(log_end).min(log_end), needs_all, source).await?
             }
         };
-        Ok((end < log_end).then_some(end))
+        let mut starts = self.log.producers().into_iter().filter_map(|producer| producer.transaction_start);
+        Ok((end < log_end || starts.any(|start| self.source_lacks(resync, start))).then_some(end))
+    }
+
+    /// Whether the source took over without the record at `offset`. It may then never end its transaction.
+    fn source_lacks(&self, resync: Resync, offset: Offset) -> bool {
+        matches!(resync, Resync::ToSource(_)) && offset < self.partition.kept_below
     }
 
     /// The end of the last batch below `limit` up to which the source confirms the log, or 0. With
@@ -167,6 +173,7 @@ impl<H: MirrorHost> Attempt<H> {
                 )));
             } else if has_source && (may_be_compacted || log.may_be_compacted_beyond(stable_end))
                 || may_be_evicted && stable_end <= log_start
+                || stable_end < end && self.source_lacks(resync, stable_end)
             {
                 return restart(Offset::ZERO);
             } else if !may_be_evicted {
