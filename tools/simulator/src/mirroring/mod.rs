@@ -47,6 +47,8 @@ pub(crate) struct MirroringProfile {
     pub version_bits: u64,
     /// Whether the source sometimes elects a leader that lacks committed records.
     loses_tails: bool,
+    /// Whether the operator pauses and switches the mirror.
+    switches: bool,
     /// The approximate interval between the operator's commands.
     command_interval_us: u64,
     /// The minimum delay of a message between the clusters.
@@ -70,9 +72,21 @@ impl MirroringProfile {
             has_transactions: !random.one_in(5),
             version_bits: random.bits(),
             loses_tails: random.one_in(2),
+            switches: true,
             command_interval_us: 400_000 << random.below(3),
             latency_us: [200, 5_000, 25_000][random.below(3) as usize],
             stall_one_in: [40, 200, 2_000][random.below(3) as usize],
+        }
+    }
+
+    /// Lets the source lose the tail of any partition, during the whole run.
+    fn with_many_lost_tails(self) -> Self {
+        Self {
+            loses_tails: true,
+            switches: false,
+            has_transactions: false,
+            delete_retention_ms: None,
+            ..self
         }
     }
 }

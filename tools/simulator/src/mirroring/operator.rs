@@ -97,7 +97,8 @@ impl Pair {
         let is_diverged =
             mirror.partitions().any(|(_, partition)| matches!(partition.state, PartitionState::Diverged(_)))
                 || mirror.problems.iter().any(|problem| problem.kind == ProblemKind::Trimmed);
-        let may_switch = !standby.faults_ended && mirror.topics.len() == TOPICS.len();
+        let may_switch =
+            self.profile.switches && !standby.faults_ended && mirror.topics.len() == TOPICS.len();
         let choices: &[&'static str] = match mirror.status.phase {
             Phase::Stopping(_)
                 if mirror.problems.iter().any(|it| it.message.contains("without --consistent")) =>

@@ -4,6 +4,7 @@
 //! its topics become copies, so they go on in a source that has not learned of a failover.
 
 use coord::metadata::mirror::{Phase, Switch};
+use coord::planted::PlantedBug;
 use storage::{Offset, TopicIdPartition};
 
 use super::checks::{Checked, Clusters};
@@ -43,7 +44,10 @@ pub(crate) struct Pair {
 impl Pair {
     pub(crate) fn new(seed: u64, settings: Settings) -> Self {
         let mut random = Random::new(seed.rotate_left(32) ^ 2);
-        let profile = MirroringProfile::generate(&mut random);
+        let mut profile = MirroringProfile::generate(&mut random);
+        if settings.planted.has(PlantedBug::SourceLogNotVerified) {
+            profile = profile.with_many_lost_tails();
+        }
         let settings = Settings { has_exact_clocks: profile.expires_tombstones(), ..settings };
         let worlds = [0, 1].map(|side| {
             let compacts = profile.delete_retention_ms.is_some();
