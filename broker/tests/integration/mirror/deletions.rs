@@ -102,7 +102,7 @@ fn a_failback_saves_a_transaction_that_the_other_cluster_has_deleted_and_never_e
     await_state(&east, "fenced");
     brokerctl(&west, "produce t", "5\n");
 
-    run(&west, "mirror failback dr --wait 45");
+    run(&east, &format!("mirror failback dr --from {} --wait 45", west.kafka));
     await_records(&east, &numbers(4..=5));
     assert_has(&run(&east, "consume t.diverged"), &[&numbers(1..=3)]);
 }
