@@ -133,10 +133,9 @@ fn a_transaction_whose_records_are_all_deleted_holds_nothing_back_until_it_conti
     run.pool.run_until(log.delete_records(Offset(1))).unwrap();
     assert_eq!(last_stable_offset(&log), 1);
     run.pool.run_until(log.delete_records(Offset(2))).unwrap();
-    let (_run, recovered) = open(&disk.crash(Survival::Everything, 0), &spec);
-    for log in [&log, &recovered] {
-        assert_eq!((log.open_transaction(ProducerId(7)), last_stable_offset(log)), (None, 4));
-    }
+    assert_eq!((log.open_transaction(ProducerId(7)), last_stable_offset(&log)), (None, 4));
+    let (mut run, log) = open(&disk.crash(Survival::Everything, 0), &spec);
+    assert_eq!((log.open_transaction(ProducerId(7)), last_stable_offset(&log)), (None, 4));
 
     produce(&log, data(7, 0, 2, true), 1).unwrap();
     all_durable(&mut run);
@@ -331,6 +330,8 @@ fn retention_may_pass_an_open_transaction() {
         produce(&log, BatchOptions::default(), 10).unwrap();
         all_durable(&mut run);
     }
+    produce(&log, data(7, 0, 1, true), 1).unwrap();
+    all_durable(&mut run);
     assert_eq!(last_stable_offset(&log), 0);
     run.pool.run_until(log.delete_records(Offset(60))).unwrap();
     assert_eq!(last_stable_offset(&log), 60);
@@ -342,7 +343,7 @@ fn retention_may_pass_an_open_transaction() {
     assert_eq!(log.open_transaction(ProducerId(7)).unwrap().start, Offset(60));
     end_txn(&log, (7, 1), false, 0, TXN_V2).unwrap();
     all_durable(&mut run);
-    assert_eq!(last_stable_offset(&log), 92);
+    assert_eq!(last_stable_offset(&log), 93);
 }
 
 #[test]
@@ -631,10 +632,18 @@ impl Model {
         states
     }
 
-    /// The last stable offset, computed from the batches below the high watermark.
-    fn last_stable_offset(&self, high_watermark: i64, log_start: i64) -> i64 {
+    /// The first offset from `log_start` on of the transaction that `producer` has open at `start`, if any.
+    /// A log may report an earlier one, because it does not always know which records are deleted.
+    fn first_remaining(&self, producer: i64, start: i64, log_start: i64) -> Option<i64> {
+        let own = self.batches.iter().filter(|entry| entry.producer == producer && entry.base >= start);
+        let mut records = own.take_while(|entry| entry.kind == BatchKind::Transactional);
+        records.find(|entry| entry.end > log_start).map(|entry| entry.base.max(log_start))
+    }
+
+    /// The last stable offset, computed from the batches between `from` and the high watermark.
+    fn last_stable_offset(&self, from: i64, high_watermark: i64, log_start: i64) -> i64 {
         let mut open = BTreeMap::new();
-        for entry in self.batches.iter().filter(|entry| entry.base < high_watermark) {
+        for entry in self.batches.iter().filter(|entry| entry.end > from && entry.base < high_watermark) {
             match entry.kind {
                 BatchKind::Marker { .. } => drop(open.remove(&entry.producer)),
                 BatchKind::Transactional => drop(open.entry(entry.producer).or_insert(entry.base)),
@@ -668,11 +677,16 @@ impl Model {
             let from = start + random.below((end - start + 1) as u64) as i64;
             let next = from + random.below((end - from + 1) as u64) as i64;
             let reported = run.pool.run_until(log.aborted_transactions(Offset(from), Offset(next))).unwrap();
-            let reported: Vec<_> = reported.iter().map(|t| (t.producer_id.0, t.first_offset.0)).collect();
+            let remaining = |(producer, first)| {
+                Some((producer, self.first_remaining(producer, first, start).filter(|first| *first < next)?))
+            };
+            let reported = reported.iter().map(|t| (t.producer_id.0, t.first_offset.0));
+            let reported: Vec<_> = reported.filter_map(remaining).collect();
             let overlaps =
                 |(_, first, marker): &(i64, i64, i64)| *marker >= from && *first < next && from < next;
             let expected = self.aborted().into_iter().filter(overlaps);
-            let expected: Vec<_> = expected.map(|(producer, first, _)| (producer, first)).collect();
+            let expected: Vec<_> =
+                expected.filter_map(|(producer, first, _)| remaining((producer, first))).collect();
             assert_eq!(reported, expected, "{context}: from {from} to {next}");
         }
     }
@@ -681,18 +695,18 @@ impl Model {
         let offsets = log.offsets();
         let (high_watermark, log_start) = (offsets.high_watermark.0, offsets.log_start_offset.0);
         assert_eq!(offsets.log_end_offset.0, self.end(), "{context}");
-        assert_eq!(
-            last_stable_offset(log),
-            self.last_stable_offset(high_watermark, log_start),
-            "{context}: {offsets:?} {self:#?}"
-        );
-        let mut expected = self.producers();
-        for producer in expected.values_mut() {
-            producer.transaction_start = producer.transaction_start.map(|start| start.max(Offset(log_start)));
+        let [min, max] = [0, log_start].map(|from| self.last_stable_offset(from, high_watermark, log_start));
+        assert!((min..=max).contains(&last_stable_offset(log)), "{context}: {offsets:?} {self:#?}");
+        let (mut actual, mut expected) = (log.producers(), Vec::from_iter(self.producers().into_values()));
+        for (actual, expected) in actual.iter_mut().zip(&mut expected) {
+            actual.last_timestamp_ms = 0;
+            let Some(Offset(start)) = expected.transaction_start else { continue };
+            let max = self.first_remaining(expected.producer_id.0, start, log_start).map(Offset);
+            let min = Offset(start.max(log_start));
+            expected.transaction_start =
+                max.map(|max| actual.transaction_start.unwrap_or(min).clamp(min, max));
         }
-        let actual =
-            log.producers().into_iter().map(|actual| ActiveProducer { last_timestamp_ms: 0, ..actual });
-        assert_eq!(actual.collect::<Vec<_>>(), expected.into_values().collect::<Vec<_>>(), "{context}");
+        assert_eq!(actual, expected, "{context}");
     }
 
     /// Returns the next batch or marker for `producer`. Producers 0 and 1 use transaction version 2,
