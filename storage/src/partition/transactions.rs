@@ -4,7 +4,10 @@
 //! The last stable offset depends only on the log below the high watermark. It is the first offset of the
 //! oldest transaction that has no marker there, or else the high watermark. It is therefore the same on all
 //! replicas with the same high watermark, and moves back only if the high watermark does. A transaction whose
-//! marker is at or above the high watermark still counts as open. One whose records are all deleted does not.
+//! marker is at or above the high watermark still counts as open.
+//!
+//! A transaction whose records are all deleted does not count until it continues. A replica that applies the
+//! deletion only after that batch keeps its last stable offset at its log start until the marker.
 //!
 //! When a transaction begins or ends at or above the high watermark, the producer's previous state is kept
 //! until the high watermark passes that offset, because a truncation may have to restore it.

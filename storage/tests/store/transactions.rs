@@ -137,6 +137,7 @@ fn a_transaction_whose_records_are_all_deleted_holds_nothing_back_until_it_conti
     let (mut run, log) = open(&disk.crash(Survival::Everything, 0), &spec);
     assert_eq!((log.open_transaction(ProducerId(7)), last_stable_offset(&log)), (None, 4));
 
+    assert!(produce(&log, data(7, 0, 0, true), 2).unwrap().duplicate);
     produce(&log, data(7, 0, 2, true), 1).unwrap();
     all_durable(&mut run);
     assert_eq!(last_stable_offset(&log), 4);
