@@ -133,11 +133,11 @@ impl ProducerEntry {
 
     /// Whether a retained batch that precedes the open transaction, if any, contains this sequence number.
     pub(crate) fn used_before_transaction(&self, sequence: i32) -> bool {
-        // A transaction whose records are all deleted has no start, but it has not ended without a marker.
-        let ends_with_marker = self.batches.back().is_some_and(|last| last.last_offset < self.last_offset);
+        // A transaction whose records are all deleted has no start. Only its last batch is known to be in it.
+        let start = self.transaction_start.unwrap_or(self.last_offset);
         self.batches.iter().any(|batch| {
             subtract_sequence(batch.last_sequence, sequence) <= batch.offset_delta
-                && self.transaction_start.map_or(ends_with_marker, |start| batch.last_offset < start)
+                && batch.last_offset < start
         })
     }
 

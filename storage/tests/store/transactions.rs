@@ -179,6 +179,20 @@ fn a_batch_with_the_sequence_of_an_ended_transaction_is_no_duplicate() {
 }
 
 #[test]
+fn a_deletion_does_not_make_the_sequence_of_an_ended_transaction_a_duplicate() {
+    let (mut run, log) = open(&SimDisk::new(1), &spec(0, &Rc::new(small_log_config())));
+    let send = |sequence| produce(&log, data(7, 0, sequence, true), 1);
+    send(0).unwrap();
+    end_txn(&log, (7, 0), false, 0, TXN_V1).unwrap();
+    send(1).unwrap();
+    all_durable(&mut run);
+    run.pool.run_until(log.delete_records(Offset(3))).unwrap();
+    assert_eq!(log.open_transaction(ProducerId(7)), None);
+    assert!(matches!(send(0), Err(AppendError::ReusedSequence { sequence: 0, .. })));
+    assert!(send(1).unwrap().duplicate);
+}
+
+#[test]
 fn a_log_that_is_being_restored_returns_a_leader_error() {
     let (_run, log) = open(&SimDisk::new(1), &replicated(small_log_config()));
     log.set_restoring(true);
