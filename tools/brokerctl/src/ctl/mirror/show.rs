@@ -115,9 +115,10 @@ pub(super) fn write_topics(mirror: &DescribedMirror<'_>, out: &mut dyn Write) ->
     if mirror.topics.is_empty() {
         return writeln!(out, "\nThe mirror has no topics.");
     }
-    let has_switched = !mirror.switch.is_empty();
+    // In a promotion the source aborts the transactions, so this cluster has no count of them.
+    let has_failed_over = !matches!(&*mirror.switch, "" | "promote");
     let header = ["TOPIC", "PARTITIONS", "ACCESS", "LAG", "ABORTED TRANSACTIONS"];
-    let columns = header.len() - usize::from(!has_switched);
+    let columns = header.len() - usize::from(!has_failed_over);
     let row = |topic: &DescribedMirrorTopic<'_>| {
         let aborted: i64 =
             topic.partitions.iter().map(|partition| i64::from(partition.aborted_transactions)).sum();
@@ -192,7 +193,7 @@ pub(super) fn problem_text(problem: &DescribedMirrorProblem<'_>) -> String {
 pub(super) fn advice(mirror: &DescribedMirror<'_>) -> String {
     let command = |action: &str| format!("'brokerctl mirror {action} {}'", printable(&mirror.name));
     let (promote, failover, resume) = (command("promote"), command("failover"), command("resume"));
-    let (failback, delete) = (command("failback"), command("delete"));
+    let (failback, delete, describe) = (command("failback"), command("delete"), command("describe"));
     let is_bucket =
         mirror.settings.iter().any(|setting| setting.name == "bucket.config" && !setting.value.is_empty());
     let is_unfenced = mirror.problems.iter().any(|problem| problem.kind == "both_writable");
@@ -235,8 +236,8 @@ pub(super) fn advice(mirror: &DescribedMirror<'_>) -> String {
         ),
         ("stopped", _) => format!(
             "The topics are writable, and nothing is copied. Clients must use this cluster.\n\
-             To make the former source a mirror of it, unless that is Apache Kafka or already one, run {failback} there, with \
-             --from and this cluster's address.\n\
+             In the former source, {describe} shows whether that is already a mirror of this cluster. If not, run {failback} \
+             there, with --from and this cluster's address. Apache Kafka cannot fail back.\n\
              If the former source is gone for good, run {delete} here."
         ),
         ("fenced", _) => format!(

@@ -184,7 +184,8 @@ impl Report {
             writeln!(out, "Records that were removed from the logs, now or earlier, are kept in {topics}.")?;
             writeln!(
                 out,
-                "Review them with 'brokerctl consume TOPIC --json', and produce again what is still needed."
+                "Review them with 'brokerctl consume TOPIC --json', and produce again what is still needed. \
+                 The header __mirror.transaction marks those of aborted and open transactions."
             )?;
         }
         if self.keeps_source {
