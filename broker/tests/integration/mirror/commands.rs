@@ -104,7 +104,7 @@ fn promotions_move_the_writes_there_and_back_without_loss() {
     assert_eq!(run(&east, "consume t --group billing --count 5"), numbers(1..=5));
     let report = run(&west, &format!("mirror promote dr --reverse-from {} --wait 45", west.kafka));
     assert_has(&report, &["dr: promoted"]);
-    assert_row(&report, "t 1 writable 0 0");
+    assert_row(&report, "t 1 writable 0");
     assert!(is_read_only(&east, "t"));
     brokerctl(&west, "produce t", "7\n");
     assert_eq!(run(&west, "consume t --group billing"), numbers(6..=7));
