@@ -152,7 +152,8 @@ fn a_consistent_failover_installs_the_offsets_of_its_cut() {
 #[test]
 fn a_consistent_failover_supersedes_the_uncommitted_records_of_a_former_coordinator() {
     let source = Site::start(&[]);
-    let mut cluster = RunningCluster::start(3, &["offsets_topic_num_partitions=3", "low_space_bytes=1MiB"]);
+    let settings = ["default_replication_factor=3", "offsets_topic_num_partitions=3", "low_space_bytes=1MiB"];
+    let mut cluster = RunningCluster::start(3, &settings);
     run(&source, "topic create t --partitions 1");
     brokerctl(&source, "produce t", &numbers(1..=3));
     reset(&source, "g", 2);
