@@ -112,6 +112,9 @@ mod tests {
     #[test]
     fn only_small_uncompressed_batches_are_converted_inline() {
         let background = Background::start(1).expect("threads");
+        // Occupy the thread, or it could finish a conversion before the first poll.
+        let (_release, released) = std::sync::mpsc::channel::<()>();
+        drop(background.run(move || released.recv()));
         let is_inline = |input| to_message_sets(&background, vec![input], 1 << 20).now_or_never().is_some();
         assert!(is_inline(fetched(10, Compression::None)));
         assert!(!is_inline(fetched(1_000, Compression::None)));
