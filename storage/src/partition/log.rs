@@ -211,6 +211,17 @@ impl<D: Disk> PartitionLog<D> {
 
     /// The active producers, sorted by id.
     pub fn producers(&self) -> Vec<ActiveProducer> {
+        self.producers_where(|_| true)
+    }
+
+    /// The producers whose last transaction has no marker. This includes transactions whose records are all
+    /// deleted, because they are still open on a replica that has not applied the deletion.
+    pub fn producers_without_marker(&self) -> Vec<ActiveProducer> {
+        let log_start = self.local_start_offset();
+        self.producers_where(|entry| entry.lacks_marker(log_start))
+    }
+
+    fn producers_where(&self, is_selected: impl Fn(&&ProducerEntry) -> bool) -> Vec<ActiveProducer> {
         let state = self.inner.state.borrow();
         let active = |entry: &ProducerEntry| ActiveProducer {
             producer_id: entry.producer_id,
@@ -221,7 +232,7 @@ impl<D: Disk> PartitionLog<D> {
             coordinator_epoch: entry.coordinator_epoch,
             transaction_start: entry.transaction_start.map(|start| start.max(state.log_start)),
         };
-        state.producers.entries().map(active).collect()
+        state.producers.entries().filter(is_selected).map(active).collect()
     }
 
     /// The producer's latest epoch, or `None` if the producer is unknown.

@@ -119,7 +119,7 @@ pub struct ProducerEntry {
     pub last_offset: Offset,
     /// The timestamp of the producer's last record or marker.
     pub last_timestamp_ms: i64,
-    /// The coordinator epoch of the producer's last marker.
+    /// The coordinator epoch of the producer's last marker, or 0 if its first transaction was deleted.
     pub coordinator_epoch: Option<i32>,
     /// The first offset of the producer's open transaction.
     pub transaction_start: Option<Offset>,
@@ -139,6 +139,23 @@ impl ProducerEntry {
             subtract_sequence(batch.last_sequence, sequence) <= batch.offset_delta
                 && batch.last_offset < start
         })
+    }
+
+    /// The entry after all records of its open transaction are deleted. It gets a coordinator epoch, to show that
+    /// the producer is transactional. Epoch 0 fences no coordinator.
+    pub(crate) fn with_transaction_deleted(&self) -> Self {
+        Self {
+            transaction_start: None,
+            coordinator_epoch: self.coordinator_epoch.or(Some(0)),
+            ..self.clone()
+        }
+    }
+
+    /// Whether the producer's last transaction has no marker: it is open, or deleted before `log_start`.
+    pub(crate) fn lacks_marker(&self, log_start: Offset) -> bool {
+        let ends_with_batch = self.batches.back().is_some_and(|last| last.last_offset == self.last_offset);
+        self.transaction_start.is_some()
+            || self.coordinator_epoch.is_some() && ends_with_batch && self.last_offset < log_start
     }
 
     /// Creates an entry without transaction state from a producer's last batches.

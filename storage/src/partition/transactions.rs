@@ -188,8 +188,8 @@ impl Transactions {
         let forgotten = self.unstable.extract_if(..offset, |_, unstable| {
             let UnstableTransaction::Open { producer_id, .. } = unstable else { return false };
             let deleted = producers.get(*producer_id).filter(|entry| entry.last_offset < offset);
-            let Some(entry) = deleted.cloned() else { return false };
-            producers.put(ProducerEntry { transaction_start: None, ..entry });
+            let Some(entry) = deleted.map(ProducerEntry::with_transaction_deleted) else { return false };
+            producers.put(entry);
             true
         });
         forgotten.count() > 0

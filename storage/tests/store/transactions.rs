@@ -147,6 +147,35 @@ fn a_transaction_whose_records_are_all_deleted_holds_nothing_back_until_it_conti
 }
 
 #[test]
+fn a_deleted_transaction_lacks_its_marker_even_after_a_restart() {
+    let (disk, spec) = (SimDisk::new(1), spec(0, &Rc::new(small_log_config())));
+    let (mut run, log) = open(&disk, &spec);
+    // 6 is only idempotent, 7 is in its first transaction, 8 has ended one, and 9 is in its second.
+    for (producer, is_transactional) in [(6, false), (7, true), (8, true), (9, true)] {
+        produce(&log, data(producer, 0, 0, is_transactional), 1).unwrap();
+    }
+    for producer in [8, 9] {
+        end_txn(&log, (producer, 0), true, 3, TXN_V1).unwrap();
+    }
+    produce(&log, data(9, 0, 1, true), 1).unwrap();
+    all_durable(&mut run);
+    let unended = |log: &PartitionLog<SimDisk>| -> Vec<_> {
+        log.producers_without_marker().iter().map(|producer| producer.producer_id.0).collect()
+    };
+    assert_eq!(unended(&log), [7, 9]);
+    run.pool.run_until(log.delete_records(Offset(7))).unwrap();
+    assert_eq!((unended(&log), last_stable_offset(&log)), (vec![7, 9], 7));
+    let (_run, recovered) = open(&disk.crash(Survival::Everything, 0), &spec);
+    assert_eq!(unended(&recovered), [7, 9]);
+
+    run.shutdown();
+    let (_run, log) = open(&disk.crash(Survival::Everything, 0), &spec);
+    assert_eq!(unended(&log), [7, 9]);
+    end_txn(&log, (7, 0), false, 0, TXN_V1).unwrap();
+    assert_eq!(unended(&log), [9]);
+}
+
+#[test]
 fn a_non_transactional_batch_during_a_transaction_is_rejected_and_a_duplicate_is_not() {
     let disk = SimDisk::new(1);
     let (_run, log) = open(&disk, &spec(0, &Rc::new(small_log_config())));

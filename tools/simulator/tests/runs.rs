@@ -162,6 +162,14 @@ fn mirroring_runs_are_deterministic_and_switch_in_every_way() {
     assert_eq!(fingerprint(&mirrored(0)), fingerprint(&mirrored(0)));
 }
 
+/// In this run, a tiered follower applies a deletion late, and the mirror has missed a deleted transaction's
+/// marker. A change in event scheduling can invalidate the seed.
+#[test]
+fn a_follower_of_a_copy_does_not_merge_a_deleted_transaction_with_the_next() {
+    let report = run(5749, Settings { workload: Some(Workload::Mirroring), ..Settings::default() });
+    assert_eq!(report.violation, None);
+}
+
 mod planted {
     use coord::planted::PlantedBug;
 

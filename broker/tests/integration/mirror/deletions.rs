@@ -4,7 +4,7 @@ use super::accidents::await_unhealthy;
 use super::commands::{assert_has, mirrored_pair};
 use super::*;
 use crate::client::Client;
-use crate::harness::brokerctl::numbers;
+use crate::harness::brokerctl::{json, numbers};
 use crate::transactions::producer::{Producer, Protocol};
 
 #[track_caller]
@@ -150,6 +150,28 @@ fn records_that_a_drill_has_compacted_are_copied_again() {
     run(&west, "mirror resync dr --wait 45");
     await_records(&west, &numbers(1..=600));
     wait_until(|| try_brokerctl(&west, "cluster --check", "").is_ok());
+}
+
+/// A follower may not have applied the deletion yet, and then needs the marker.
+#[test]
+fn a_failover_aborts_a_transaction_whose_records_are_all_deleted() {
+    let (east, west) = mirrored_pair();
+    let mut client = Client::new(&east);
+    let mut producer = Producer::init(&mut client, Protocol::New);
+    wait_until(|| producer.write(&mut client, 0, "open").is_none());
+    brokerctl(&east, "produce t", "5\n");
+    await_copied(&west, &east, "t");
+    run(&east, "records delete t --before 4 --execute");
+    let offset = |name: &str| json(&west, "topic describe t")["partitions"][0][name].as_i64();
+    wait_until(|| offset("log_start_offset") == Some(4));
+
+    run(&west, "mirror failover dr --keep-source --wait 45");
+    assert_eq!((offset("log_end_offset"), run(&west, "consume t")), (Some(6), "5\n".to_owned()));
+
+    run(&west, "mirror failback dr --wait 45");
+    wait_until(|| producer.write(&mut client, 0, "continued").is_none());
+    assert!(producer.end(&mut client, true).is_none());
+    await_records(&west, "5\ncontinued\n");
 }
 
 #[test]

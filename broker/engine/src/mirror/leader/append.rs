@@ -13,7 +13,6 @@ use coord::planted::PlantedBug;
 use protocol::records::{
     BatchView, EndTxnMarker, Origin, ValidatedBatch, end_txn_marker, fill_gap, iter_batches,
 };
-use storage::disk::Disk;
 use storage::{ActiveProducer, AppendContext, LeaderEpoch, Offset};
 
 use super::fetcher::{Entry, Failure, Fetcher};
@@ -281,7 +280,7 @@ fn on_records_missed<H: MirrorHost>(
     log: &LeaderLog<H::Disk>,
     until: Offset,
 ) -> Result<Vec<ActiveProducer>, Failure> {
-    let (offsets, open) = (log.log().offsets(), open_transactions(log));
+    let (offsets, open) = (log.log().offsets(), log.log().producers_without_marker());
     let end = offsets.log_end_offset;
     if end > Offset::ZERO {
         partition.missed_ms.set(Some(host.now_ms()));
@@ -306,10 +305,6 @@ pub(super) fn fill<H: MirrorHost>(
     let mut fillers = Vec::new();
     fill_gap(log.log().offsets().log_end_offset.0, gap_end.0, &mut fillers);
     append_built(host, partition, log, &fillers)
-}
-
-pub(super) fn open_transactions<D: Disk>(log: &LeaderLog<D>) -> Vec<ActiveProducer> {
-    log.log().producers().into_iter().filter(|producer| producer.transaction_start.is_some()).collect()
 }
 
 /// Ends a copied transaction. The marker has the producer's current epochs, so that it fences neither the

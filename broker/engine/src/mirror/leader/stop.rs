@@ -9,7 +9,7 @@ use coord::planted::PlantedBug;
 use storage::disk::Disk;
 use storage::{LeaderEpoch, Offset, PartitionLog};
 
-use super::append::{append_marker, fill, open_transactions};
+use super::append::{append_marker, fill};
 use super::partition::Partition;
 use super::reports;
 use crate::mirror::MirrorHost;
@@ -38,7 +38,7 @@ async fn attempt<H: MirrorHost>(
     if let Some(start) = final_log_start(&**host, partition) {
         partition.delete_records(host, start).await?;
     }
-    if !host.store().has_capacity() && !open_transactions(&partition.log(&**host)?).is_empty() {
+    if !host.store().has_capacity() && !partition.log(&**host)?.log().producers_without_marker().is_empty() {
         host.store().wait_for_capacity().await;
     }
     let Some(fork) = end_transactions(host, partition, fork)? else { return Ok(()) };
@@ -96,7 +96,7 @@ fn end_transactions<H: MirrorHost>(
     if planted.has(PlantedBug::CopiedTransactionsLeftOpen) {
         return Ok(Some(*fork));
     }
-    for producer in open_transactions(&log) {
+    for producer in log.log().producers_without_marker() {
         let is_committed = committing.contains(&ids.translate(producer.producer_id))
             && !planted.has(PlantedBug::CommittingTransactionsAborted);
         append_marker(host, partition, &log, &producer, is_committed)
