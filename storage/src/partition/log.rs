@@ -214,8 +214,8 @@ impl<D: Disk> PartitionLog<D> {
         self.producers_where(|_| true)
     }
 
-    /// The producers whose last transaction has no marker. This includes transactions whose records are all
-    /// deleted, because they are still open on a replica that has not applied the deletion.
+    /// The producers whose last transaction has no marker. Until its producer expires, this includes a
+    /// transaction whose records are all deleted. It is still open on a replica that has not applied that.
     pub fn producers_without_marker(&self) -> Vec<ActiveProducer> {
         let log_start = self.local_start_offset();
         self.producers_where(|entry| entry.lacks_marker(log_start))

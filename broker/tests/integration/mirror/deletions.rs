@@ -175,6 +175,26 @@ fn a_failover_aborts_a_transaction_whose_records_are_all_deleted() {
 }
 
 #[test]
+fn a_copy_continues_if_it_has_missed_fewer_offsets_than_it_has_deleted_transactions() {
+    let (east, west) = mirrored_pair();
+    let mut client = Client::new(&east);
+    let mut producers = ["a", "b"].map(|id| Producer::init_with_id(&mut client, Protocol::New, id, 600_000));
+    for producer in &mut producers {
+        wait_until(|| producer.write(&mut client, 0, "open").is_none());
+    }
+    await_copied(&west, &east, "t");
+    run(&east, "records delete t --before 5 --execute");
+    wait_until(|| json(&west, "topic describe t")["partitions"][0]["log_start_offset"] == 5);
+
+    run(&west, "mirror pause dr");
+    brokerctl(&east, "produce t", "missed\n");
+    run(&east, "records delete t --before 6 --execute");
+    brokerctl(&east, "produce t", "copied\n");
+    run(&west, "mirror resume dr");
+    await_records(&west, "copied\n");
+}
+
+#[test]
 fn a_promotion_applies_the_latest_deletions() {
     let (east, west) = mirrored_pair();
     run(&east, "records delete t --before 2 --execute");

@@ -271,22 +271,24 @@ fn check_compaction_lag<H: MirrorHost>(
     Ok(())
 }
 
-/// Called when the source has deleted the records from the log end to `until`. Returns the open transactions,
-/// which must be aborted in that gap, because it may have held their markers. The source has deleted all their
-/// copied records too.
+/// Called when the source has deleted the records from the log end to `until`. Returns the transactions to
+/// abort in that gap, because it may have held their markers. The source has deleted all their copied records
+/// too. Those that this log has deleted as well get a marker only if there is room.
 fn on_records_missed<H: MirrorHost>(
     host: &H,
     partition: &Partition,
     log: &LeaderLog<H::Disk>,
     until: Offset,
 ) -> Result<Vec<ActiveProducer>, Failure> {
-    let (offsets, open) = (log.log().offsets(), log.log().producers_without_marker());
-    let end = offsets.log_end_offset;
+    let end = log.log().offsets().log_end_offset;
     if end > Offset::ZERO {
         partition.missed_ms.set(Some(host.now_ms()));
     }
-    match open.len() as i64 <= until - end {
-        true => Ok(open),
+    let (open, deleted): (Vec<_>, Vec<_>) =
+        log.log().producers_without_marker().into_iter().partition(|it| it.transaction_start.is_some());
+    let room = (until - end) as usize;
+    match open.len() <= room {
+        true => Ok(open.into_iter().chain(deleted).take(room).collect()),
         false => Err(Failure::diverged(format!(
             "the source deleted the offsets from {end} to {until} before they were copied, so the outcome of transactions is unknown"
         ))),
