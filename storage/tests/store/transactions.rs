@@ -165,11 +165,13 @@ fn a_deleted_transaction_lacks_its_marker_even_after_a_restart() {
     assert_eq!(unended(&log), [7, 9]);
     run.pool.run_until(log.delete_records(Offset(7))).unwrap();
     assert_eq!((unended(&log), last_stable_offset(&log)), (vec![7, 9], 7));
-    let (_run, recovered) = open(&disk.crash(Survival::Everything, 0), &spec);
-    assert_eq!(unended(&recovered), [7, 9]);
+    let disk = disk.crash(Survival::Everything, 0);
+    let (run, log) = open(&disk, &spec);
+    assert_eq!(unended(&log), [7, 9]);
 
+    drop(log);
     run.shutdown();
-    let (_run, log) = open(&disk.crash(Survival::Everything, 0), &spec);
+    let (_run, log) = open(&disk, &spec);
     assert_eq!(unended(&log), [7, 9]);
     end_txn(&log, (7, 0), false, 0, TXN_V1).unwrap();
     assert_eq!(unended(&log), [9]);
@@ -745,6 +747,10 @@ impl Model {
         for (actual, expected) in actual.iter_mut().zip(&mut expected) {
             actual.last_timestamp_ms = 0;
             let Some(Offset(start)) = expected.transaction_start else { continue };
+            // A producer that has had no marker gets coordinator epoch 0 if a deletion overtakes its transaction.
+            if start < log_start && actual.coordinator_epoch == Some(0) {
+                expected.coordinator_epoch.get_or_insert(0);
+            }
             let max = self.first_remaining(expected.producer_id.0, start, log_start).map(Offset);
             let min = Offset(start.max(log_start));
             expected.transaction_start =
