@@ -5,9 +5,16 @@ use std::fs;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
+use protocol::ErrorCode;
+
+use crate::client::Client;
 use crate::harness::brokerctl::{brokerctl, json, try_brokerctl};
 use crate::harness::cluster::RunningCluster;
 use crate::harness::{RunningBroker, broker_command, wait_until};
+use crate::transactions::producer::{
+    Producer, Protocol, TRANSACTION_KEY_TYPE, TRANSACTIONAL_ID, committed_values, end_offsets,
+    find_coordinator,
+};
 
 const SETTINGS: [&str; 5] = [
     "controller_quorum_election_timeout_ms=1000",
@@ -168,6 +175,47 @@ fn segments_that_every_replica_has_quarantined_survive_an_unclean_election() {
         logs.iter().all(|log| files(log, ".damaged").is_empty())
     });
     assert!(segments[0].len() > 1 && contents(".log.damaged.lost") == segments);
+}
+
+#[test]
+fn a_replica_with_damage_in_the_tail_that_an_unclean_election_has_replaced_rejoins() {
+    let mut cluster = RunningCluster::start(3, &SETTINGS);
+    // The transaction's timestamp is old.
+    let configs = "-c segment.bytes=1048576 -c segment.ms=9000000000000 -c min.insync.replicas=1";
+    brokerctl(
+        cluster.node(1),
+        &format!("topic create t --partitions 1 --replication-factor 2 {configs}"),
+        "",
+    );
+    let replicas = json(cluster.node(1), "topic describe t")["partitions"][0]["replicas"].clone();
+    let [old, new] = [0, 1].map(|index| replicas[index].as_u64().unwrap() as usize);
+    let fill = |broker: &RunningBroker, letter: &str| {
+        (0..8).for_each(|_| drop(brokerctl(broker, "produce t", &format!("{}\n", letter.repeat(200_000)))));
+    };
+    let mut client = Client::new(cluster.node(old));
+    let coordinator = find_coordinator(&mut client, TRANSACTION_KEY_TYPE, TRANSACTIONAL_ID);
+    let mut coordinator = Client::new(cluster.node(coordinator as usize));
+    let mut producer = Producer::init(&mut coordinator, Protocol::New);
+    wait_until(|| producer.write(&mut client, 0, "aborted") == ErrorCode::NONE);
+    assert_eq!(producer.end(&mut coordinator, false), ErrorCode::NONE);
+    wait_until(|| end_offsets(&mut client, 0) == (2, 2));
+
+    assert_eq!(cluster.terminate(new), Some(0));
+    fill(cluster.node(old), "o");
+    assert_eq!(cluster.terminate(old), Some(0));
+    let log = cluster.data_dir(old).join("topics/t-0");
+    fs::OpenOptions::new().write(true).open(&files(&log, ".log")[0]).unwrap().set_len(500_000).unwrap();
+    // The truncation rebuilds this index from the whole segment.
+    fs::remove_file(&files(&log, ".txnindex")[0]).unwrap();
+    cluster.restart(new);
+    wait_until(|| try_brokerctl(cluster.node(new), "partition elect t --unclean", "").is_ok());
+    fill(cluster.node(new), "n");
+
+    cluster.restart(old);
+    wait_until_intact(cluster.node(new));
+    assert_eq!(cluster.terminate(new), Some(0));
+    wait_until(|| json(cluster.node(old), "topic describe t")["partitions"][0]["leader"] == old);
+    assert!(committed_values(&mut Client::new(cluster.node(old)), 0) == vec!["n".repeat(200_000); 8]);
 }
 
 #[test]

@@ -124,9 +124,19 @@ impl<'a, H: ControllerHost> Peers<'a, H> {
             return false;
         }
         self.log.epoch_of_record(Offset(next.0.saturating_sub(1))) == Some(LeaderEpoch(response.leader_epoch))
-            || response.is_committed && next <= self.log.offsets().high_watermark
+            || response.is_committed && next <= self.log.offsets().high_watermark && !self.may_have_diverged()
             || self.shard.replicas().get(&self.log.id()).is_some_and(|replica| {
                 replica.matches_leader(LeaderEpoch(response.current_leader_epoch), next)
+            })
+    }
+
+    /// Whether an unclean election may have replaced this log's committed records, at an offset that is not known
+    /// yet.
+    fn may_have_diverged(&self) -> bool {
+        let latest_epoch = self.log.latest_leader_epoch().unwrap_or(LeaderEpoch::UNKNOWN);
+        self.pending_truncation().is_none()
+            && self.shard.partition_state(&self.log.id()).is_none_or(|state| {
+                latest_epoch < state.last_unclean_epoch && !state.is_in_isr_or_elr(self.shard.broker_id())
             })
     }
 }

@@ -253,7 +253,10 @@ async fn truncate_divergent_tail<H: Host>(
     // The log does not know how far the compaction of the replica that it has copied had reached.
     let common_end = if hosted.log.may_be_compacted_beyond(floor) { floor } else { common_end };
     let truncate = async || host.store().truncate_to_last_batch(&hosted.id, floor, common_end).await;
-    let end = retry_while_blocked(host, hosted, truncate).await?;
+    hosted.divergent_from.set(Some(common_end));
+    let truncated = retry_while_blocked(host, hosted, truncate).await;
+    hosted.divergent_from.set(None);
+    let end = truncated?;
     if end <= common_end {
         hosted.replica.borrow_mut().on_truncated(end);
         on_truncated(host, hosted, None, Some(end), effects);

@@ -61,6 +61,8 @@ pub struct HostedReplica<D: Disk> {
     pub(super) replica: RefCell<Replica>,
     /// The generation of the log on disk. Lags the replica's while a truncation is in progress.
     pub(super) generation: Cell<LogGeneration>,
+    /// The start of a divergent tail while it is truncated. The state machine learns the new end afterwards.
+    pub(super) divergent_from: Cell<Option<Offset>>,
     /// The latest contact from the leader, which determines the route of replies.
     pub(super) leader_contact: Cell<Option<LeaderContact>>,
     pub(super) work: RefCell<VecDeque<Work>>,
@@ -94,6 +96,7 @@ impl<D: Disk> HostedReplica<D> {
             id: log.id(),
             log,
             generation: Cell::new(positions.generation()),
+            divergent_from: Cell::new(None),
             replica: RefCell::new(Replica::new(config, positions)),
             leader_contact: Cell::new(None),
             work: RefCell::default(),
@@ -136,11 +139,12 @@ impl<D: Disk> HostedReplica<D> {
         self.replica.borrow().matches_leader(epoch, end)
     }
 
-    /// Returns the state machine's durable end offset while a truncation is not yet applied on disk. It is at
-    /// most the truncation's target. Beyond it, the state machine and the stored log may disagree.
+    /// While a truncation is not yet applied on disk, returns an offset below which the stored log matches the
+    /// leader's. The records beyond it may be removed.
     pub fn pending_truncation(&self) -> Option<Offset> {
         let replica = self.replica.borrow();
-        (replica.log().generation() != self.generation.get()).then(|| replica.log().durable_end())
+        let is_decided = replica.log().generation() != self.generation.get();
+        is_decided.then(|| replica.log().durable_end()).or(self.divergent_from.get())
     }
 
     /// See [`Replica::has_pending_isr_change`].
