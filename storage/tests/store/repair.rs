@@ -600,6 +600,32 @@ fn a_deleted_key_restored_by_a_less_compacted_leader_is_removed_with_its_tombsto
 }
 
 #[test]
+fn a_local_compaction_does_not_hide_how_far_the_source_of_a_repair_may_have_compacted() {
+    let disk = SimDisk::new(1);
+    let high_watermark_mode = HighWatermarkMode::Replicated;
+    let spec = PartitionSpec { high_watermark_mode, ..spec(0, &Rc::new(compacted())) };
+    let mut run = Run::open(&disk, small_store_config(0, 1), vec![spec.clone()]).unwrap();
+    let log = run.log(&spec);
+    // Each batch fills a segment.
+    for key in 0..6u64 {
+        let mut builder = BatchBuilder::new(BatchOptions::default());
+        builder.append(NOW, Some(&key.to_be_bytes()), Some(&[1; 3_000]), &[]);
+        run.append_durably(&log, &builder.build().unwrap());
+    }
+    assert!(log.advance_high_watermark(Offset(6)));
+    let peer = Peer { content: run.read_all(&log, Offset::ZERO, 1 << 20), missing: 0..0 };
+    run.pool.run_until(run.store.flush()).unwrap();
+    disk.corrupt(&segments(&disk)[0], 1_000, 1);
+    scrub(&mut run, &log);
+    assert!(log.is_damaged());
+    run.pool.run_until(run.store.repair(&log, &peer)).unwrap();
+    run.clean(NOW + 1).unwrap();
+    assert_eq!(log.clean_end(), Offset(5));
+    log.set_rollback_offset(Some(Offset::ZERO));
+    assert!(log.may_be_compacted_beyond(Offset(5)));
+}
+
+#[test]
 fn a_log_that_starts_over_twice_keeps_the_segments_of_both_times() {
     let (disk, _) = stopped_store();
     let spec = PartitionSpec { high_watermark_mode: HighWatermarkMode::Replicated, ..assigned().remove(0) };

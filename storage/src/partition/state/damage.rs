@@ -77,6 +77,10 @@ impl LogState {
         // Another replica's records may be less compacted. If they counted as clean, they would outlive their
         // tombstones.
         log.clean_end = Offset::ZERO;
+        // They may also be compacted against any later record, as in `extend_copied_gaps`.
+        if log.config.cleanup_compact {
+            self.allow_gaps_below(self.log.log_end);
+        }
     }
 
     /// Records that the repaired segment with these offsets has replaced the damaged one.
