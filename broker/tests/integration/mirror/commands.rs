@@ -5,6 +5,7 @@ use serde_json::json;
 use super::*;
 use crate::client::Client;
 use crate::harness::brokerctl::{json, numbers};
+use crate::harness::cluster::RunningCluster;
 use crate::transactions::producer::{Producer, Protocol};
 
 /// Mirrors the topic `t`, with the records 1 to 3.
@@ -151,6 +152,30 @@ fn a_failover_needs_no_source_and_reports_the_aborted_transactions() {
         crate::transactions::producer::committed_values(&mut Client::new(&target), 0),
         ["1", "2", "3", "4"]
     );
+}
+
+#[test]
+fn a_failover_names_the_offline_partition_that_it_waits_for() {
+    let source = Site::start(&[]);
+    let mut target = RunningCluster::start(3, &["offsets_topic_num_partitions=2", "low_space_bytes=1MiB"]);
+    run(&source, "topic create t");
+    brokerctl(&source, "produce t", &numbers(1..=3));
+    create(target.node(1), &source, "");
+    await_copied(target.node(1), &source, "t");
+    run(target.node(1), "partition move t --to 3");
+    let partition =
+        |target: &RunningCluster| json(target.node(1), "topic describe t")["partitions"][0].clone();
+    wait_until(|| partition(&target)["replicas"] == json!([3]));
+    assert_eq!(target.terminate(3), Some(0));
+
+    wait_until(|| {
+        let error = error_of(target.node(1), "mirror failover dr --wait 1");
+        error.contains("partition 0 has no leader")
+    });
+    target.restart(3);
+    await_state(target.node(1), "stopped");
+    brokerctl(target.node(1), "produce t", "4\n");
+    assert_eq!(run(target.node(1), "consume t"), numbers(1..=4));
 }
 
 #[test]

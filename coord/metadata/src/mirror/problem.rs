@@ -41,7 +41,7 @@ pub enum ProblemKind {
     RecordsMissed,
     /// Something to know that needs no repair, such as a group with local members.
     Notice,
-    /// Neither cluster accepts writes, or this one is fenced and copies nothing.
+    /// Neither cluster accepts writes, this one is fenced and copies nothing, or a switch cannot open a topic.
     NotWritable,
     /// A copy lacks the source's oldest records, which were deleted here during a drill.
     Trimmed,
@@ -108,7 +108,8 @@ impl MirrorStatus {
 }
 
 impl Mirror {
-    /// The problems that the controller has observed, and one for each topic with diverged partitions.
+    /// The problems that the controller has observed, one for each topic with diverged partitions, and one if a
+    /// switch waits for a leader.
     pub fn all_problems(&self, image: &MetadataImage) -> Vec<Problem> {
         let diverged = self.topics.iter().filter_map(|(id, topic)| {
             let reasons = topic.partitions.iter().enumerate();
@@ -128,7 +129,21 @@ impl Mirror {
             );
             Some(Problem::new(ProblemKind::Diverged, topic, message))
         });
-        diverged.chain(self.problems.iter().cloned()).collect()
+        diverged.chain(self.leaderless_switch(image)).chain(self.problems.iter().cloned()).collect()
+    }
+
+    /// Only its leader can stop a partition, so there is nobody to report that it has none.
+    fn leaderless_switch(&self, image: &MetadataImage) -> Option<Problem> {
+        let Phase::Stopping(_) = self.status.phase else { return None };
+        let (id, _) = self.partitions().find(|(id, partition)| {
+            !matches!(partition.state, PartitionState::Stopped(_))
+                && image.partition(*id).is_some_and(|state| !state.leader.is_some())
+        })?;
+        let message = format!(
+            "partition {} has no leader, so the topic stays read-only; 'brokerctl cluster --check' lists all offline partitions and the remedy",
+            id.partition
+        );
+        Some(Problem::new(ProblemKind::NotWritable, &image.topic_by_id(id.topic_id)?.name, message))
     }
 }
 
