@@ -1,6 +1,7 @@
 //! The `simulate` command: runs seeds in parallel and prints their results.
 
 use std::collections::BTreeMap;
+use std::io::{self, Write};
 use std::ops::Range;
 use std::process::ExitCode;
 use std::sync::Mutex;
@@ -184,7 +185,10 @@ pub fn main() -> ExitCode {
     let counts: Vec<String> = totals.counts.iter().map(|(name, count)| format!("{name} {count}")).collect();
     println!("{}", counts.join(", "));
     for report in &reports {
-        print_report(&arguments, report);
+        // The reader may have closed the pipe, as `head` does.
+        if print_report(&arguments, report, &mut io::stdout().lock()).is_err() {
+            break;
+        }
     }
     if reports.iter().any(|report| report.violation.is_some()) {
         ExitCode::FAILURE
@@ -195,26 +199,31 @@ pub fn main() -> ExitCode {
 
 /// Prints the result of a run. Without a full trace, a failed run is repeated with tracing, to show the
 /// events that led to the violation.
-fn print_report(arguments: &Arguments, report: &Report) {
-    println!("seed {}: hash {:016x}, {:.1} s", report.seed, report.hash, report.simulated_us as f64 / 1e6);
+fn print_report(arguments: &Arguments, report: &Report, out: &mut dyn Write) -> io::Result<()> {
+    writeln!(
+        out,
+        "seed {}: hash {:016x}, {:.1} s",
+        report.seed,
+        report.hash,
+        report.simulated_us as f64 / 1e6
+    )?;
     if arguments.prints_full_trace() {
-        report
-            .trace
-            .lines()
-            .iter()
-            .for_each(|line| println!("{}", with_partition_names(&line.to_string(), report)));
+        for line in report.trace.lines() {
+            writeln!(out, "{}", with_partition_names(&line.to_string(), report))?;
+        }
     }
-    let Some(violation) = &report.violation else { return };
+    let Some(violation) = &report.violation else { return Ok(()) };
     if !arguments.prints_full_trace() {
         let rerun = run(report.seed, arguments.settings(report.seed, true));
         for line in rerun.trace.tail(violation.partition, TRACE_TAIL_LINES) {
-            println!("{}", with_partition_names(&line.to_string(), report));
+            writeln!(out, "{}", with_partition_names(&line.to_string(), report))?;
         }
     }
-    println!("seed {} FAILED: {}", report.seed, with_partition_names(&violation.text, report));
+    writeln!(out, "seed {} FAILED: {}", report.seed, with_partition_names(&violation.text, report))?;
     if let Some(name) = violation.partition.and_then(|id| report.names.get(&id)) {
-        println!("partition: {name}");
+        writeln!(out, "partition: {name}")?;
     }
+    Ok(())
 }
 
 /// Replaces the partition ids in `text` with `topic-index` names.
