@@ -114,6 +114,8 @@ struct Inode {
     modified_ms: i64,
     /// The position of a byte that cannot be read.
     unreadable: Option<usize>,
+    /// The bytes that were corrupted, as (position, corrupt value).
+    corrupted: Vec<(usize, u8)>,
 }
 
 struct PendingChange {
@@ -326,7 +328,9 @@ impl SimDisk {
                 pending.change.apply(&mut content, || pending.durable || survives(rng.random() >> 32));
             }
             let (durable, modified_ms) = (content.clone(), inode.modified_ms);
-            inodes.insert(*id, Inode { durable, current: content, modified_ms, ..Inode::default() });
+            let corrupted = inode.corrupted.clone();
+            inodes
+                .insert(*id, Inode { durable, current: content, modified_ms, corrupted, ..Inode::default() });
         }
         Self::with_state(State {
             seed: rng.random(),
@@ -426,6 +430,17 @@ impl SimDisk {
                 *byte ^= xor;
             }
         }
+        inode.corrupted.extend(inode.durable.get(pos as usize).map(|byte| (pos as usize, *byte)));
+    }
+
+    /// Whether only an unsynced write hides a corrupted byte, so that a crash may bring it back.
+    pub fn has_hidden_corruption(&self) -> bool {
+        let state = self.state.borrow();
+        state.names.values().map(|id| &state.inodes[id]).any(|inode| {
+            inode.corrupted.iter().any(|(pos, value)| {
+                inode.durable.get(*pos) == Some(value) && inode.current.get(*pos) != Some(value)
+            })
+        })
     }
 
     /// Makes reads that include the byte at `pos` of a file fail with EIO, until the next crash.

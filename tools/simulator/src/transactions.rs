@@ -173,7 +173,10 @@ impl Transactions {
                 None => return Err("a transactional batch of no known transaction".to_owned()),
             };
             let base_offset = batch.span.base_offset;
-            let is_replaced = |open: &OpenTransaction| open.may_be_forgotten && open.work != work;
+            // A batch that compaction has emptied does not identify its transaction.
+            let is_replaced = |open: &OpenTransaction| {
+                open.may_be_forgotten && open.work.zip(work).is_some_and(|(earlier, work)| earlier != work)
+            };
             partition.open.retain(|id, open| *id != producer.id || !is_replaced(open));
             let open = partition.open.entry(producer.id).or_insert_with(|| OpenTransaction {
                 start: base_offset,

@@ -142,12 +142,13 @@ impl Oracle {
             .is_some_and(|history| history.rewinds.iter().any(|rewind| Some(rewind.epoch) > epoch))
     }
 
-    /// Whether a partition has lost the replica that a truncation had left as its only complete one.
+    /// Whether a partition has lost the replica that a truncation or an unclean election had left as its only
+    /// complete one.
     pub(crate) fn has_lost_sole_replica(&self) -> bool {
         self.mirrored_partitions().into_iter().any(|id| {
             let state = self.committed_image.partition(id).filter(|state| !state.leader.is_some());
             state.is_some_and(|state| state.complete_replicas().next().is_none())
-                && self.history(id).is_some_and(|history| !history.rewinds.is_empty())
+                && (self.is_losing_tail(id) || self.history(id).is_some_and(|it| !it.rewinds.is_empty()))
         })
     }
 

@@ -75,7 +75,9 @@ impl Process {
                     self.update_log_start(id, env);
                 }
             }
-            Event::DeletionAcknowledged(id, before) => env.oracle.on_delete_acknowledged(id, before),
+            // A former leader confirms a deletion that was complete before a rewind.
+            Event::DeletionAcknowledged(id, epoch, _) if env.is_outdated(id, epoch) => {}
+            Event::DeletionAcknowledged(id, _, before) => env.oracle.on_delete_acknowledged(id, before),
             Event::Compacted(id, _) | Event::CommittedContent(id, _)
                 if env.is_outdated(id, LeaderEpoch(i32::MAX)) => {}
             Event::Compacted(id, retained) => env.oracle.on_compacted(id, self.id, &retained),

@@ -253,7 +253,7 @@ impl Process {
         let Some(replica) = leader.filter(|replica| before <= replica.log.offsets().high_watermark) else {
             return Some(Response::Failed);
         };
-        let host = Rc::clone(&shard);
+        let (host, epoch) = (Rc::clone(&shard), replica.leader_epoch());
         shard.spawn(Box::pin(async move {
             let deleted = broker_engine::remote::delete_records(&host, &replica.log, before).await;
             host.emit(Event::LogStartsMayHaveAdvanced);
@@ -264,7 +264,7 @@ impl Process {
                 Err(_) => false,
             };
             if is_done {
-                host.emit(Event::DeletionAcknowledged(id, before));
+                host.emit(Event::DeletionAcknowledged(id, epoch, before));
             }
             host.respond(client, correlation_id, if is_done { Response::Done } else { Response::Failed });
         }));

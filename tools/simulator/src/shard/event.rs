@@ -86,8 +86,8 @@ pub(crate) enum Event {
     LoadFailed(TopicIdPartition),
     /// Maintenance or DeleteRecords has run, so log start offsets may have advanced.
     LogStartsMayHaveAdvanced,
-    /// The deletion of the records below this offset was acknowledged.
-    DeletionAcknowledged(TopicIdPartition, Offset),
+    /// The leader of this epoch has acknowledged the deletion of the records below this offset.
+    DeletionAcknowledged(TopicIdPartition, LeaderEpoch, Offset),
     /// A fatal error, after which the process exits.
     Failed(String),
     /// An invariant is violated.

@@ -70,6 +70,8 @@ pub(crate) struct Machine {
     /// Whether a disk failure was injected, so that the process is expected to exit.
     is_disk_failing: bool,
     is_full: bool,
+    /// Whether the disk was full while this process opened its store, which may then fail.
+    was_full_at_startup: bool,
 }
 
 impl Machine {
@@ -144,6 +146,7 @@ impl Machine {
             damage_count: Rc::default(),
             is_disk_failing: false,
             is_full: false,
+            was_full_at_startup: false,
         }
     }
 
@@ -179,6 +182,7 @@ impl Machine {
             timers,
             conditions.now_us,
         ));
+        self.was_full_at_startup = false;
         self.set_full(conditions.is_full);
     }
 
@@ -277,6 +281,7 @@ impl Machine {
 
     fn set_full(&mut self, is_full: bool) {
         self.is_full = is_full;
+        self.was_full_at_startup |= is_full && self.shard().store.get().is_none();
         self.disk.set_free_space(if is_full { 0 } else { 1 << 40 });
         if is_full { self.disk.fill_up() } else { self.disk.clear_disk_full() }
     }
@@ -300,9 +305,11 @@ impl Machine {
         let event = self.incarnation.as_ref()?.shard.events.pop()?;
         log_model::apply(&mut self.models, &event);
         Some(match event {
-            Event::Opened(found) => self.check_recovery(found),
-            // A store cannot be opened on a full disk.
-            Event::Failed(reason) if !self.is_disk_failing && !self.is_full => Event::Violation(None, reason),
+            Event::Opened(found) => {
+                self.was_full_at_startup = false;
+                self.check_recovery(found)
+            }
+            Event::Failed(reason) if !self.is_explained(&reason) => Event::Violation(None, reason),
             Event::LoadFailed(id) if !self.is_disk_failing && !self.is_damaged() => {
                 Event::Violation(Some(id), format!("the coordinator of {id} cannot be loaded"))
             }
@@ -324,6 +331,13 @@ impl Machine {
             }
             event => event,
         })
+    }
+
+    /// Whether an injected fault explains a fatal error. A store needs free space to open, and to keep the files of a
+    /// tiered replica that is reassigned.
+    fn is_explained(&self, reason: &str) -> bool {
+        let cannot_keep_replica = reason.contains("cannot rename") && reason.contains("No space left");
+        self.is_disk_failing || self.was_full_at_startup || cannot_keep_replica && self.bucket.is_some()
     }
 
     /// Advances the model to the log's local start offset, and returns that offset.

@@ -58,7 +58,7 @@ pub(super) async fn scrub(shard: &Rc<Shard>) {
         }
         shard.emit(Event::committed_content(&log, content));
     }
-    if shard.disks.damage_count.get() == damage_count {
+    if shard.disks.damage_count.get() == damage_count && !shard.disks.logs.has_hidden_corruption() {
         shard.disks.damage_count.set(0);
         shard.emit(Event::Count("repaired nodes"));
     }
