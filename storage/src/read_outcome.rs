@@ -16,3 +16,16 @@ pub struct ReadOutcome {
     /// a gap after that offset was skipped, the end of the gap.
     pub next_offset: Offset,
 }
+
+impl ReadOutcome {
+    /// Keeps the first `bytes`, whose batches end at `next_offset`.
+    pub(crate) fn truncate(&mut self, bytes: usize, next_offset: Offset) {
+        let mut remaining = bytes;
+        let kept = self.slices.iter().map_while(|slice| {
+            let length = slice.len().min(remaining);
+            remaining -= length;
+            (length > 0).then(|| slice.slice(..length))
+        });
+        *self = ReadOutcome { slices: kept.collect(), bytes, next_offset };
+    }
+}

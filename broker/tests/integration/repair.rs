@@ -11,6 +11,7 @@ use crate::client::Client;
 use crate::harness::brokerctl::{brokerctl, json, try_brokerctl};
 use crate::harness::cluster::RunningCluster;
 use crate::harness::{RunningBroker, broker_command, wait_until};
+use crate::tiering::position_of;
 use crate::transactions::producer::{
     Producer, Protocol, TRANSACTION_KEY_TYPE, TRANSACTIONAL_ID, committed_values, end_offsets,
     find_coordinator,
@@ -240,6 +241,29 @@ fn a_single_broker_reports_the_lost_offsets_and_salvages_the_rest() {
     let surviving: String = records().split_inclusive('\n').filter(|line| !line.starts_with("01")).collect();
     assert!(brokerctl(&broker, "consume t", "") == surviving);
     assert_eq!(files(&log, ".lost").len(), 1);
+}
+
+#[test]
+fn a_lost_abort_marker_hides_no_committed_record() {
+    let broker = RunningBroker::start(&[]);
+    let mut client = Client::new(&broker);
+    brokerctl(&broker, "topic create t -c segment.ms=9000000000000", "");
+    let mut producer = Producer::init(&mut client, Protocol::Old);
+    for (end, value) in [(2, "before"), (4, "aborted"), (6, "after")] {
+        wait_until(|| producer.write(&mut client, 0, value) == ErrorCode::NONE);
+        assert_eq!(producer.end(&mut client, value != "aborted"), ErrorCode::NONE);
+        wait_until(|| end_offsets(&mut client, 0) == (end, end));
+    }
+    let (_, directory) = broker.terminate_keeping_data();
+    let segment = &files(&directory.path().join("data/topics/t-0"), ".log")[0];
+    let marker_position = position_of("aborted", segment).unwrap() + "aborted".len() + 1;
+    let file = fs::OpenOptions::new().write(true).open(segment).unwrap();
+    file.write_all_at(b"!", marker_position as u64 + 30).unwrap();
+
+    let broker = RunningBroker::start_in(directory, &[]);
+    try_brokerctl(&broker, "log verify t", "").unwrap_err();
+    wait_until(|| try_brokerctl(&broker, "log repair --execute", "").is_ok());
+    assert_eq!(committed_values(&mut Client::new(&broker), 0), ["before", "after"]);
 }
 
 #[test]

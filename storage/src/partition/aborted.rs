@@ -12,7 +12,8 @@
 //! ```
 //! All integers are big-endian.
 
-use crate::aborted::{AbortedTxnEntry, collect_overlapping};
+use crate::ReadOutcome;
+use crate::aborted::{AbortedTxnEntry, collect_overlapping, stop_at_lost_marker};
 use crate::disk::{Disk, DiskFile, OpenMode};
 use crate::error::StorageError;
 use crate::partition::directory::write_file;
@@ -96,8 +97,8 @@ fn decode(bytes: &[u8], end: Offset) -> Option<Vec<AbortedTxnEntry>> {
 }
 
 impl<D: Disk> PartitionLog<D> {
-    /// Returns the aborted transactions that overlap `from..next_offset`, in marker order. `next_offset` must
-    /// not exceed the last stable offset.
+    /// Returns the aborted transactions that overlap a read at `from`, in marker order. The read must not exceed
+    /// the last stable offset. It is shortened if it passes an abort marker that was lost.
     ///
     /// Call this directly after the read, because compaction drops the entries of transactions whose records
     /// it has removed. Completes immediately if the log has no entries or they are in memory.
@@ -108,10 +109,10 @@ impl<D: Disk> PartitionLog<D> {
     pub async fn aborted_transactions(
         &self,
         from: Offset,
-        next_offset: Offset,
+        read: &mut ReadOutcome,
     ) -> Result<Vec<AbortedTransaction>, ReadError> {
-        let from = self.skip_remote_gap(from);
-        let found = match self.local_aborted_between(from, next_offset).await {
+        let (from, next_offset) = (self.skip_remote_gap(from), read.next_offset);
+        let mut found = match self.local_aborted_between(from, next_offset).await {
             Err(ReadError::OffsetOutOfRange { .. }) if self.is_remote(from) && from >= next_offset => {
                 Vec::new()
             }
@@ -120,6 +121,9 @@ impl<D: Disk> PartitionLog<D> {
             }
             found => found?,
         };
+        if !found.is_empty() && (self.has_gaps() || self.is_remote(from)) {
+            stop_at_lost_marker(read, &mut found);
+        }
         Ok(found
             .into_iter()
             .map(|AbortedTxnEntry { producer_id, first_offset, .. }| AbortedTransaction {

@@ -121,8 +121,8 @@ fn read_committed(run: &mut Run, log: &PartitionLog<SimDisk>, from: Offset, max_
     let end = log.offsets().last_stable_offset;
     let (mut at, mut delivered) = (from, Vec::new());
     while at < end {
-        let read = run.pool.run_until(log.read(at, end, max_bytes, true)).unwrap();
-        let aborted_list = run.pool.run_until(log.aborted_transactions(at, read.next_offset)).unwrap();
+        let mut read = run.pool.run_until(log.read(at, end, max_bytes, true)).unwrap();
+        let aborted_list = run.pool.run_until(log.aborted_transactions(at, &mut read)).unwrap();
         deliver(&read.slices.concat(), aborted_list, at, &mut delivered);
         if read.next_offset == at {
             // The rest is a gap.

@@ -434,8 +434,12 @@ fn fill_with_aborted(run: &mut Run, log: &PartitionLog<SimDisk>, count: i16) {
     }
 }
 
+fn read_until(next_offset: i64) -> storage::ReadOutcome {
+    storage::ReadOutcome { next_offset: Offset(next_offset), ..Default::default() }
+}
+
 fn aborted_offsets(run: &mut Run, log: &PartitionLog<SimDisk>, from: i64, next: i64) -> Vec<i64> {
-    let reported = run.pool.run_until(log.aborted_transactions(Offset(from), Offset(next))).unwrap();
+    let reported = run.pool.run_until(log.aborted_transactions(Offset(from), &mut read_until(next))).unwrap();
     reported.iter().map(|aborted| aborted.first_offset.0).collect()
 }
 
@@ -477,7 +481,7 @@ fn closed_segments_index_aborted_transactions_and_damaged_indexes_are_rebuilt() 
     run.pool.run_until(run.store.enforce_retention(ValidatedWallClockMs(NOW))).unwrap();
     assert_eq!(indexes(&disk).len(), 0);
     // A reader that fetched this range earlier must get an error, or it would treat all records as committed.
-    run.pool.run_until(log.aborted_transactions(Offset(0), Offset(22))).unwrap_err();
+    run.pool.run_until(log.aborted_transactions(Offset(0), &mut read_until(22))).unwrap_err();
 }
 
 #[test]
@@ -722,7 +726,8 @@ impl Model {
         for _ in 0..3 {
             let from = start + random.below((end - start + 1) as u64) as i64;
             let next = from + random.below((end - from + 1) as u64) as i64;
-            let reported = run.pool.run_until(log.aborted_transactions(Offset(from), Offset(next))).unwrap();
+            let reported =
+                run.pool.run_until(log.aborted_transactions(Offset(from), &mut read_until(next))).unwrap();
             let remaining = |(producer, first)| {
                 Some((producer, self.first_remaining(producer, first, start).filter(|first| *first < next)?))
             };

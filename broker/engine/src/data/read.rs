@@ -353,7 +353,7 @@ impl<D: Disk> ResolvedRead<D> {
                 Box::pin(extend_read(log, &mut outcome, end, max_bytes)).await;
             }
             if matches!(isolation, Isolation::ReadCommitted) {
-                let aborted = log.aborted_transactions(from, outcome.next_offset).await;
+                let aborted = log.aborted_transactions(from, &mut outcome).await;
                 result.aborted = Some(aborted.map_err(|error| error.code())?);
             }
             result.bytes = outcome.bytes;

@@ -148,11 +148,11 @@ async fn read_source_records<H: ShareHost>(
             .await
             .ok_or(DeadLetterError::DownloadTimedOut)?;
     }
-    let read = hosted.log.read(from, offsets.high_watermark, READ_BYTES, true).await?;
+    let mut read = hosted.log.read(from, offsets.high_watermark, READ_BYTES, true).await?;
     if read.next_offset.0 <= due[0].0.start {
         return Err(DeadLetterError::AboveHighWatermark);
     }
-    let aborted = hosted.log.aborted_transactions(from, read.next_offset).await?;
+    let aborted = hosted.log.aborted_transactions(from, &mut read).await?;
     let aborted = aborted.iter().map(|transaction| AbortedTransaction {
         producer_id: transaction.producer_id.0,
         first_offset: transaction.first_offset.0,

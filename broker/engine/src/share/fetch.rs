@@ -174,11 +174,8 @@ impl ShareFetch {
         {
             return Ok(None);
         }
-        let aborted = if is_read_committed {
-            log.aborted_transactions(from, outcome.next_offset).await?
-        } else {
-            Vec::new()
-        };
+        let aborted =
+            if is_read_committed { log.aborted_transactions(from, &mut outcome).await? } else { Vec::new() };
         if outcome.bytes > expected {
             drop(memory);
             let Some(larger) = reserve(outcome.bytes).await else { return Ok(None) };

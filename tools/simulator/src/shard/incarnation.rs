@@ -99,7 +99,7 @@ impl Incarnation {
             };
             let mut aborted = None;
             let result = match read {
-                Ok(read) if wants_aborted => match log.aborted_transactions(from, read.next_offset).await {
+                Ok(mut read) if wants_aborted => match log.aborted_transactions(from, &mut read).await {
                     Ok(found) => {
                         aborted = Some(found);
                         parse(&read.slices)

@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use bytes::Bytes;
-use storage::{Offset, ReadError};
+use storage::{Offset, ReadError, ReadOutcome};
 
 use super::{Attempt, MirrorHost, ResyncError, TRIES};
 
@@ -26,6 +26,14 @@ impl<H: MirrorHost> Attempt<H> {
 
     /// The next batches that end within `offsets`, and the offset after them. `None` if there are no more.
     pub(super) async fn read(&self, offsets: Range<Offset>) -> Result<Option<(Bytes, Offset)>, ResyncError> {
+        Ok(self.read_slices(offsets).await?.map(|read| (read.slices.concat().into(), read.next_offset)))
+    }
+
+    /// Like [`read`](Self::read), without copying.
+    pub(super) async fn read_slices(
+        &self,
+        offsets: Range<Offset>,
+    ) -> Result<Option<ReadOutcome>, ResyncError> {
         let (from, log) = (offsets.start, &self.log);
         if offsets.is_empty() {
             return Ok(None);
@@ -40,7 +48,7 @@ impl<H: MirrorHost> Attempt<H> {
             if read.next_offset > from {
                 // Other tasks must run between reads from memory.
                 storage::wake::yield_now().await;
-                return Ok(Some((read.slices.concat().into(), read.next_offset)));
+                return Ok(Some(read));
             } else if !log.is_downloading(from) {
                 return Ok(None);
             }

@@ -23,13 +23,12 @@ use storage::{Offset, PartitionId, TopicIdPartition};
 use super::plan::Plan;
 use super::reader::READ_BYTES;
 use super::{Attempt, LOGGER, MirrorHost, ResyncError, TRIES};
+use crate::data::append::DECOMPRESSED_BATCH_BYTES_MAX;
 use crate::share::peers;
 
 /// The headers that are added to each record.
 const HEADERS: [&str; 4] =
     ["__mirror.partition", "__mirror.offset", "__mirror.leader.epoch", "__mirror.transaction"];
-/// A copied batch was validated by its source, whose limit is unknown.
-const DECOMPRESSED_BYTES_MAX: usize = 1 << 30;
 
 /// How far a leader has saved a suffix, so that a retry does not save it again.
 #[derive(Clone, Copy)]
@@ -82,15 +81,16 @@ impl<H: MirrorHost> Attempt<H> {
         charge.set(3 * READ_BYTES);
         while from < log_end {
             let unreadable = || ResyncError::Blocked(format!("the log returns no records at offset {from}"));
-            let (batches, next) = self.read(from..log_end).await?.ok_or_else(unreadable)?;
-            let aborted =
-                log.aborted_transactions(from, next).await?.into_iter().map(|aborted| AbortedTransaction {
+            let mut read = self.read_slices(from..log_end).await?.ok_or_else(unreadable)?;
+            let aborted = log.aborted_transactions(from, &mut read).await?.into_iter().map(|aborted| {
+                AbortedTransaction {
                     producer_id: aborted.producer_id.0,
                     first_offset: aborted.first_offset.0,
                     ..Default::default()
-                });
+                }
+            });
             let piece = Piece {
-                batches,
+                batches: read.slices.concat().into(),
                 partition: log.id().partition,
                 first_offset,
                 end,
@@ -102,7 +102,7 @@ impl<H: MirrorHost> Attempt<H> {
                     .min(log.config().max_message_bytes as usize),
             };
             let converted = self.convert(Arc::new(piece)).await;
-            if converted.is_err() {
+            if matches!(converted, Err(ResyncError::Batch(_))) {
                 // Records the damage, so that it is repaired.
                 log.verify_segment(from, async |_| storage::wake::yield_now().await).await?;
             }
@@ -114,7 +114,7 @@ impl<H: MirrorHost> Attempt<H> {
                 self.append(id, batch).await?;
                 self.checkpoint.set(Some(Checkpoint { end, target: id, next_offset }));
             }
-            from = next;
+            from = read.next_offset;
         }
         if let Some(id) = target {
             self.host.image().topic_by_id(id.topic_id).ok_or(ResyncError::Outdated)?;
@@ -125,20 +125,27 @@ impl<H: MirrorHost> Attempt<H> {
     }
 
     /// Converts a piece with increasing limits on a decompressed batch, and charges the budget for each.
-    async fn convert(&self, piece: Arc<Piece>) -> Result<Vec<(Bytes, Offset)>, BatchError> {
+    async fn convert(&self, piece: Arc<Piece>) -> Result<Vec<(Bytes, Offset)>, ResyncError> {
+        // Kafka accepts batches that this broker would not.
+        let limit_max = DECOMPRESSED_BATCH_BYTES_MAX.max(self.host.fetch_budget().total_bytes() as usize / 2);
         let (mut limit, mut charge, mut guard) = (4 * READ_BYTES, self.host.fetch_budget().charge(), None);
         loop {
             charge.set(2 * limit);
             let piece = Arc::clone(&piece);
             match self.host.offload(move || piece.convert(limit)).await {
-                Err(BatchError::Compression(CompressionError::TooLarge { .. }))
-                    if limit < DECOMPRESSED_BYTES_MAX => {}
-                converted => return converted,
+                Err(BatchError::Compression(CompressionError::TooLarge { .. })) if limit < limit_max => {}
+                Err(BatchError::Compression(CompressionError::TooLarge { .. })) => {
+                    return Err(ResyncError::Blocked(format!(
+                        "a batch decompresses to more than {} MiB, so it cannot be saved; raise the setting memory",
+                        limit_max >> 20
+                    )));
+                }
+                converted => return Ok(converted?),
             }
             if guard.is_none() {
                 guard = Some(self.host.mirrors().resync.expanding.lock().await);
             }
-            limit *= 4;
+            limit = limit_max.min(limit * 4);
         }
     }
 
