@@ -124,6 +124,19 @@ pub fn follow(
     followed
 }
 
+/// Whether a change of the `current` overrides lets a topic delete records that it keeps now. Tombstones do not
+/// count, because a mirror needs their retention to notice that it has missed one.
+pub fn deletes_records(
+    (name, value): &(String, Option<String>),
+    current: &BTreeMap<String, String>,
+    defaults: &TopicDefaults,
+) -> bool {
+    topic_config(name).filter(|_| name != "delete.retention.ms").is_some_and(|definition| {
+        let new = value.clone().unwrap_or_else(|| effective_value(definition, &BTreeMap::new(), defaults).0);
+        deletes_sooner(name, &new, &effective_value(definition, current, defaults).0)
+    })
+}
+
 /// The `min.insync.replicas` of a new copy, if the source's is stricter than this cluster's default. Producers
 /// must not get less durability after a switch.
 pub fn initial_min_isr(

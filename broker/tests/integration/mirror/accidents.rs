@@ -2,6 +2,7 @@
 //! reports the problem.
 
 use super::commands::{assert_has, mirrored_pair};
+use super::sync::await_pass;
 use super::*;
 use crate::harness::brokerctl::{json, numbers};
 use crate::tiering::Bucket;
@@ -100,6 +101,27 @@ fn records_that_the_source_has_lost_are_kept_and_saved_by_a_resync() {
     assert_eq!(run(&target, "consume t"), numbers(1..=5));
     assert_eq!(run(&target, "consume t.diverged"), "lost\n");
     await_mirror(&target, |_| try_brokerctl(&target, "cluster --check", "").is_ok());
+}
+
+#[test]
+fn a_diverged_copy_is_not_compacted_by_the_config_of_a_restored_source() {
+    let (mut source, target) = Site::pair();
+    run(&source, "topic create t --config cleanup.policy=compact");
+    source.snapshot();
+    run(&source, "topic alter t --set cleanup.policy=delete");
+    brokerctl(&source, "produce t --key k", &numbers(1..=3));
+    create(&target, &source, "");
+    await_copied(&target, &source, "t");
+    source.roll_back();
+    await_unhealthy(&target, "diverged");
+    // A pass changes configs after it has created topics.
+    ["first", "second"].iter().for_each(|topic| await_pass(&target, &source, topic));
+    let is_compacted = || run(&target, "topic describe t").contains("compact");
+    assert!(!is_compacted());
+
+    run(&target, "mirror resync dr --wait 45");
+    assert_eq!(run(&target, "consume t.diverged"), numbers(1..=3));
+    wait_until(is_compacted);
 }
 
 #[test]

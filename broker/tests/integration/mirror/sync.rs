@@ -17,7 +17,7 @@ fn acls(broker: &RunningBroker) -> Vec<String> {
 }
 
 /// Waits for a pass that starts after this call: only such a pass can find the new topic.
-fn await_pass(target: &RunningBroker, source: &RunningBroker, topic: &str) {
+pub(super) fn await_pass(target: &RunningBroker, source: &RunningBroker, topic: &str) {
     run(source, &format!("topic create {topic}"));
     await_copied(target, source, topic);
 }
@@ -52,6 +52,7 @@ fn partitions_configs_and_quotas_follow_except_for_local_configs() {
     assert!(configs.contains("min.insync.replicas"), "{configs}");
 
     run(&target, "topic alter orders --set retention.ms=1111111 --set flush.messages=55555");
+    assert!(error_of(&target, "topic alter orders --set cleanup.policy=compact").contains("Change it there"));
     run(&source, "topic alter orders --partitions 3 --unset segment.ms");
     run(&source, "quota set --user ann producer_byte_rate=");
     wait_until(|| !run(&target, "quota list").contains("ann"));

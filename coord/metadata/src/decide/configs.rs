@@ -10,7 +10,7 @@ use coord_base::config::format::fits_format_1;
 use coord_base::config::group::dead_letter_owner::DEAD_LETTER_OWNER;
 use coord_base::config::group::{self, GroupCoordinatorConfig};
 use coord_base::config::subscription::{SUBSCRIPTIONS_MAX, Subscription};
-use coord_base::config::{ConfigResourceType, MIRROR_ROLE, topic_config, validate_topic_configs};
+use coord_base::config::{ConfigResourceType, MIRROR_ROLE, ROLE_COPY, topic_config, validate_topic_configs};
 use coord_base::error::CoordError;
 use coord_base::names;
 use coord_base::types::BrokerId;
@@ -134,6 +134,7 @@ fn alter_one(
             let marker = current.remove_entry(coord_base::config::topic::AUDIT_LOG_MARKER);
             let mut configs = apply_edit(kind, &current, &resource.edit)?;
             take_mirror_role(topic, &resource.edit, &mut configs)?;
+            check_compaction_of_copy(topic, &configs)?;
             validate_topic_configs(&configs)?;
             check_format(image, kind, &configs)?;
             configs.extend(marker);
@@ -214,6 +215,23 @@ fn take_mirror_role(
         return Ok(());
     }
     Err(CoordError::InvalidConfig(format!("Only a mirror can change {MIRROR_ROLE}; see 'brokerctl mirror'.")))
+}
+
+/// A copy compacts by itself, so other settings than its source's would remove records that the source keeps.
+fn check_compaction_of_copy(
+    topic: &crate::TopicImage,
+    configs: &BTreeMap<String, String>,
+) -> Result<(), CoordError> {
+    let is_changed = |name: &&str| configs.get(*name) != topic.configs.get(*name);
+    let changed =
+        ["cleanup.policy", "delete.retention.ms", "min.compaction.lag.ms"].into_iter().find(is_changed);
+    match changed.filter(|_| topic.mirror_role() == Some(ROLE_COPY)) {
+        Some(name) => Err(CoordError::InvalidConfig(format!(
+            "Topic {} is a mirror's copy, whose {name} follows the source. Change it there.",
+            topic.name
+        ))),
+        None => Ok(()),
+    }
 }
 
 /// Rejects configs that the cluster's format version cannot hold.

@@ -7,13 +7,14 @@ use coord::metadata::MetadataImage;
 use coord::metadata::decide::mirrors::{CopyOutcomes, configure_copies, create_copies, grow_copies};
 use coord::metadata::decide::{CreatePartitions, CreateTopicsOptions, MAX_PARTITIONS_PER_REQUEST, NewTopic};
 use coord::metadata::mirror::{Phase, ProblemKind};
-use coord::mirror::{Selection, SourceConfig, configs};
+use coord::mirror::{PartitionStatus, Selection, SourceConfig, configs};
 use coord::names;
 use protocol::ErrorCode;
 
 use super::{Pass, SyncChange};
-use crate::mirror::MirrorHost;
+use crate::mirror::cuts::partition_ids;
 use crate::mirror::source::{SourceCluster, SourceError, SourceTopic};
+use crate::mirror::{MirrorHost, steps};
 
 /// Bounds the memory of the source's configs.
 const TOPICS_PER_REQUEST: usize = 500;
@@ -215,7 +216,31 @@ impl<H: MirrorHost> Pass<'_, H> {
         Ok(followed.changes)
     }
 
-    pub(super) async fn follow_topics(&mut self, survey: Survey<'_>) {
+    /// Withholds the configs that delete records until the source has confirmed a copy's logs. A source that was
+    /// restored has older configs too, and the copy may hold records that it has lost.
+    async fn withhold_deletions(&self, topics: &mut [Surveyed<'_>]) {
+        let deletes = |topic: &str, change: &(String, Option<String>)| {
+            self.host.image().topic(topic).is_some_and(|local| {
+                self.host.with_topic_defaults(|defaults| {
+                    configs::deletes_records(change, &local.configs, defaults)
+                })
+            })
+        };
+        if !topics.iter().any(|topic| topic.configs.iter().any(|it| deletes(&topic.source.name, it))) {
+            return;
+        }
+        let (status, image) = (steps::status(self.host, self.name).await, self.host.image());
+        let is_verified =
+            |id| PartitionStatus::find(&status, id).is_some_and(|it| it.verified_epoch.is_some());
+        for Surveyed { source, configs, .. } in topics {
+            if !image.topic(&source.name).is_some_and(|local| partition_ids(local).all(is_verified)) {
+                configs.retain(|change| !deletes(&source.name, change));
+            }
+        }
+    }
+
+    pub(super) async fn follow_topics(&mut self, mut survey: Survey<'_>) {
+        self.withhold_deletions(&mut survey.linked).await;
         self.create(&survey.new).await;
         self.grow(&survey.linked).await;
         let changed = survey.linked.into_iter().filter(|topic| !topic.configs.is_empty());
