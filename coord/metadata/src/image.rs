@@ -470,7 +470,10 @@ impl MetadataImage {
                     || Conflict::StalePartitionEpochs { topic: topic.name.clone(), partition: partition.0 },
                 )?;
                 debug_assert_eq!(state.check_invariants(), Ok(()), "{state:?}");
-                *current = Arc::clone(state);
+                if std::mem::replace(current, Arc::clone(state)).last_unclean_epoch < state.last_unclean_epoch
+                {
+                    self.mirrors.on_unclean_election(TopicIdPartition::new(*topic_id, *partition));
+                }
                 Ok(())
             }
             MetadataRecord::TopicConfig { topic_id, config, value } => {

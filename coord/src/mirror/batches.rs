@@ -38,7 +38,7 @@ pub enum ConvertError {
 fn old_format_hint(error: &BatchError) -> &'static str {
     match error {
         BatchError::OldMagic(_) => {
-            "; it uses a message format older than Kafka 0.11, which source brokers keep writing if log.message.format.version says so"
+            "; it uses a message format older than Kafka 0.11, which source brokers keep writing if log.message.format.version says so. Such records cannot be copied: delete them in the source, or leave the topic out"
         }
         _ => "",
     }

@@ -29,7 +29,7 @@ pub enum Reach {
     NotCopying,
     #[error("the source has replaced, compacted or deleted records before they were copied")]
     Outdated,
-    #[error("a copy lacks records that were removed during a drill")]
+    #[error("a copy lacks records that were removed during a drill, or given up by a repair")]
     Trimmed,
 }
 

@@ -8,6 +8,7 @@
 //! an enum is a u8 and the variant's fields. A map is a list of keys, each followed by its value.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -180,6 +181,17 @@ impl<T: Wire> Wire for Option<T> {
 
     fn take(bytes: &mut &[u8]) -> Option<Self> {
         if bool::take(bytes)? { T::take(bytes).map(Some) } else { Some(None) }
+    }
+}
+
+impl<T: Wire> Wire for Range<T> {
+    fn put(&self, out: &mut Vec<u8>) {
+        self.start.put(out);
+        self.end.put(out);
+    }
+
+    fn take(bytes: &mut &[u8]) -> Option<Self> {
+        Some(T::take(bytes)?..T::take(bytes)?)
     }
 }
 

@@ -214,7 +214,8 @@ class Scenario:
             member.start(source, 100)
         self.await_mirror("move", "group offsets are copied under load", lambda: all(len(group_offsets(target, group)) == PARTITIONS for group in GROUPS))
 
-        self.brokerctl("mirror", "promote", "move", "--no-wait")
+        output = self.brokerctl("mirror", "promote", "move", "--no-wait")
+        self.report.check("is not made read-only" in output, "the promotion warns that Kafka is not fenced")
         notice = self.await_problem("move", "notice", "Stop its producers")
         self.report.check(not any(topic["is_writable"] for topic in self.describe("move")["topics"]), f"under load, the topics stay read-only: {notice}")
         self.brokerctl("mirror", "resume", "move")

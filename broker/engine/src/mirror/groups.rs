@@ -224,7 +224,11 @@ pub(super) async fn finish<H: MirrorHost>(host: &Rc<H>, name: &str, cut: Option<
         let in_cut =
             mirror.topics.iter().filter(|(_, topic)| !cut.absent_topics.contains(&topic.source_topic_id));
         switch.cut_topics = in_cut.map(|(id, _)| *id).collect();
-        let end = |id| Some(cut.end(mirror.source_id(id)?).filter(|end| *end != CutEnd::UNKNOWN)?.offset);
+        let end = |id| {
+            let end = cut.end(mirror.source_id(id)?).filter(|end| *end != CutEnd::UNKNOWN)?.offset;
+            // An unclean election may have shortened the log since.
+            Some(mirror.partition(id)?.fork_offset().map_or(end, |fork| fork.min(end)))
+        };
         groups = to_local(&mirror, &selection, &cut.groups, &end);
         switch.ends.extend(mirror.partitions().filter_map(|(id, _)| Some((id, end(id)?))));
     }

@@ -6,6 +6,7 @@
 //! | `sync`: topics, configs, ACLs, quotas and schemas follow the source | `resync`: saves and truncates divergent records |
 //! | [`cuts`]: takes this cluster's cuts, for another cluster's mirror | `groups`: reads and writes group offsets |
 //! | [`steps`]: sends steps to all shards | [`steps`]: executes them |
+//! | | `loss`: reports the records of a copy that an operator gives up |
 //!
 //! `host` is the interface to the shard, and [`source`] that to the source. [`bucket`] implements it for a
 //! bucket.
@@ -16,6 +17,7 @@ pub mod cuts;
 mod groups;
 mod host;
 pub mod leader;
+mod loss;
 pub mod metrics;
 mod resync;
 pub mod source;
@@ -29,6 +31,7 @@ use std::time::Duration;
 use coord::CoordError;
 use coord::metadata::{DecideContext, Decision, MetadataImage};
 pub use host::MirrorHost;
+pub use loss::accept_loss;
 
 /// A decision of the controller. Boxing it saves an instance of `submit` per call.
 type BoxedDecision<R> =

@@ -5,6 +5,7 @@ mod accidents;
 mod commands;
 mod cuts;
 mod deletions;
+mod losses;
 mod monitoring;
 mod records;
 mod resync;

@@ -10,7 +10,7 @@ use storage::remote::codec::{Document, Wire};
 use storage::{TopicIdPartition, wire_enum, wire_struct};
 use uuid::Uuid;
 
-use super::{Cut, Mirror, MirrorPartition, MirrorStatus, MirrorTopic, Mirrors, Problem};
+use super::{Cut, Mirror, MirrorPartition, MirrorStatus, MirrorTopic, Mirrors, PartitionState, Problem};
 use crate::{Conflict, MetadataRecord, security_records};
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -131,9 +131,7 @@ impl Mirrors {
             MirrorChange::Topic(id, Some(topic)) => drop(mirror.topics.insert(*id, Arc::clone(topic))),
             MirrorChange::Topic(id, None) => drop(mirror.topics.remove(id)),
             MirrorChange::Partition(id, partition) => {
-                let topic = mirror.topics.get_mut(&id.topic_id).map(Arc::make_mut);
-                let current = topic.and_then(|topic| topic.partitions.get_mut(id.partition.0 as usize));
-                *current.ok_or(Conflict::UnknownTopicId(id.topic_id))? = partition.clone();
+                *mirror.partition_mut(*id).ok_or(Conflict::UnknownTopicId(id.topic_id))? = partition.clone();
             }
             MirrorChange::Cut(cut) => mirror.cut.clone_from(cut),
             MirrorChange::Copied(entry, is_owned) => {
@@ -144,6 +142,18 @@ impl Mirrors {
             MirrorChange::Problems(problems) => mirror.problems.clone_from(problems),
         }
         Ok(())
+    }
+
+    /// After an unclean election, a copy may end before the cut. A resync's truncation is no such loss.
+    pub(crate) fn on_unclean_election(&mut self, id: TopicIdPartition) {
+        let is_affected = |mirror: &&mut Arc<Mirror>| {
+            let state = mirror.partition(id).map(|partition| &partition.state);
+            mirror.status.phase.has_copies() && !matches!(state, None | Some(PartitionState::Truncating(_)))
+        };
+        if let Some(mirror) = self.0.values_mut().find(is_affected).map(Arc::make_mut) {
+            mirror.cut = None;
+            mirror.partition_mut(id).into_iter().for_each(MirrorPartition::forget_progress);
+        }
     }
 
     pub(crate) fn unlink(&mut self, topic_id: Uuid) {
@@ -160,6 +170,10 @@ impl Mirrors {
 }
 
 impl Mirror {
+    fn partition_mut(&mut self, id: TopicIdPartition) -> Option<&mut MirrorPartition> {
+        Arc::make_mut(self.topics.get_mut(&id.topic_id)?).partitions.get_mut(id.partition.0 as usize)
+    }
+
     /// The records that rebuild this mirror. Defaults are omitted, because a snapshot must not have more records
     /// than the log that it replaces.
     pub(crate) fn snapshot(&self) -> impl Iterator<Item = MetadataRecord> {

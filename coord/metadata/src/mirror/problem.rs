@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use storage::{wire_enum, wire_struct};
 
-use super::{Mirror, MirrorStatus, PartitionState, Phase, SourceLocation, Switch};
+use super::{Divergence, Mirror, MirrorStatus, PartitionState, Phase, SourceLocation, Switch};
 use crate::MetadataImage;
 
 /// Bounds the problems in the metadata.
@@ -43,7 +43,7 @@ pub enum ProblemKind {
     Notice,
     /// Neither cluster accepts writes, this one is fenced and copies nothing, or a switch cannot open a topic.
     NotWritable,
-    /// A copy lacks the source's oldest records, which were deleted here during a drill.
+    /// A copy lacks records of the source, which were deleted here during a drill, or given up by a repair.
     Trimmed,
 }
 wire_enum!(ProblemKind: 0 Source, 1 Append, 2 Diverged, 3 TopicSkipped, 4 SourceTopicGone, 5 BothWritable, 6 Sync, 7 Restored, 8 RecordsMissed, 9 Notice, 10 NotWritable, 11 Trimmed);
@@ -123,8 +123,14 @@ impl Mirror {
                 count => format!(" (and {count} more)"),
             };
             let topic = &image.topic_by_id(*id)?.name;
+            let remedy = match reason {
+                Divergence::Records(_) => format!("saves the records that differ in {topic}.diverged, and continues"),
+                Divergence::MissedTombstones(_) => format!(
+                    "saves the whole log in {topic}.diverged, and copies it again. That must take less than delete.retention.ms, so first raise that in the source if necessary"
+                ),
+            };
             let message = format!(
-                "partition {index}{others} has diverged and is no longer copied: {reason}; 'brokerctl mirror resync {}' saves the records that differ in {topic}.diverged, and continues",
+                "partition {index}{others} has diverged and is no longer copied: {reason}; 'brokerctl mirror resync {}' {remedy}",
                 self.name
             );
             Some(Problem::new(ProblemKind::Diverged, topic, message))

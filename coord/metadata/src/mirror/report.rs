@@ -1,9 +1,10 @@
 //! What the leaders of mirrored partitions report to the active controller.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 
 use storage::remote::codec::Document;
-use storage::{LeaderEpoch, TopicIdPartition, wire_enum, wire_struct};
+use storage::{LeaderEpoch, Offset, TopicIdPartition, wire_enum, wire_struct};
 
 use super::{Divergence, Fork, SourceEpoch, Truncation};
 
@@ -45,5 +46,9 @@ pub enum LeaderEvent {
     Stopped(Fork),
     /// See [`MirrorPartition::caught_up_ms`](super::MirrorPartition::caught_up_ms).
     CaughtUp(i64),
+    /// An operator gives up these records.
+    LostRecords(Range<Offset>),
+    /// An operator accepts that the log may have lost its end.
+    LostTail,
 }
-wire_enum!(LeaderEvent: 0 SourceEpoch(epoch), 1 Diverged(reason), 2 HasSuffix, 3 Saved(truncation), 4 Resynced, 5 Stopped(fork), 6 CaughtUp(time_ms));
+wire_enum!(LeaderEvent: 0 SourceEpoch(epoch), 1 Diverged(reason), 2 HasSuffix, 3 Saved(truncation), 4 Resynced, 5 Stopped(fork), 6 CaughtUp(time_ms), 7 LostRecords(offsets), 8 LostTail);

@@ -1,5 +1,7 @@
 //! The states of a mirror and of its partitions. Any controller can complete a switch from them.
 
+use std::ops::Range;
+
 use storage::{LeaderEpoch, Offset, wire_enum, wire_struct};
 
 use super::Definition;
@@ -64,6 +66,11 @@ impl Phase {
         matches!(self, Phase::Mirroring | Phase::Promoting | Phase::Resuming)
     }
 
+    /// Whether the topics are copies, and no switch has begun to open them.
+    pub fn has_copies(self) -> bool {
+        self.is_copying() || self == Phase::Paused
+    }
+
     /// The name in DescribeMirrors and metrics.
     pub fn name(self) -> &'static str {
         match self {
@@ -112,8 +119,11 @@ pub struct MirrorPartition {
     /// After a failback: the source's log start offset when it took over, or else at the failback. This cluster
     /// has not deleted the earlier records that it still has, so they stay until the source deletes later ones.
     pub kept_below: Offset,
+    /// Spans the copied records that `log repair` has given up. It outlasts switches, and ends when they are
+    /// copied again.
+    pub lost: Option<Range<Offset>>,
 }
-wire_struct!(MirrorPartition: state, source_epochs, caught_up_ms, replaced_from, may_be_trimmed, kept_below);
+wire_struct!(MirrorPartition: state, source_epochs, caught_up_ms, replaced_from, may_be_trimmed, kept_below, lost);
 
 /// A leader epoch of the source, and the first offset that was copied from it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -157,7 +167,9 @@ pub enum Divergence {
     #[error("{0}")]
     Records(String),
     /// Only copying the whole log again repairs this. The value is `delete.retention.ms`.
-    #[error("the copy may have missed tombstones: it was behind for longer than delete.retention.ms ({0})")]
+    #[error(
+        "the copy may have missed tombstones: it was behind for longer than delete.retention.ms ({0}), or has lost its latest records"
+    )]
     MissedTombstones(i64),
 }
 wire_enum!(Divergence: 0 Records(description), 1 MissedTombstones(retention_ms));
@@ -245,6 +257,16 @@ impl MirrorPartition {
 
     pub fn fork_offset(&self) -> Option<Offset> {
         self.fork().map(|fork| fork.offset)
+    }
+
+    /// Whether the source may have records that were removed from the log.
+    pub fn may_lack_records(&self) -> bool {
+        self.may_be_trimmed || self.lost.is_some()
+    }
+
+    /// Forgets how recent the log is, because it may have lost its end.
+    pub(crate) fn forget_progress(&mut self) {
+        self.caught_up_ms = self.caught_up_ms.map(|_| 0);
     }
 
     /// The source epoch of the copied record at `offset`, if it is still known.

@@ -95,7 +95,7 @@ async fn prepare<H: MirrorHost>(
         let warning = |problem: &Problem| match problem.kind {
             ProblemKind::Sync | ProblemKind::TopicSkipped => Some(problem.message.clone()),
             ProblemKind::Trimmed => Some(format!(
-                "Topic {} lacks records that were removed here during a drill. The source keeps them.",
+                "Topic {} lacks records that were removed here during a drill, or given up by a repair. The source keeps them.",
                 problem.topic
             )),
             _ => None,
@@ -121,7 +121,7 @@ async fn prepare<H: MirrorHost>(
         "promote" => {
             let reverse = define(&existing()?.status.definition.reversed(), &settings)?;
             check_reverse(host, &reverse, found).await?;
-            check_fence_permission(host, existing()?).await?;
+            check_fence(host, existing()?, found).await?;
             Command::Promote { reverse, min_generation }
         }
         "failover" => Command::Failover {
@@ -270,8 +270,13 @@ async fn update<H: MirrorHost>(
     Ok(Command::Update(definition, cluster_id))
 }
 
-/// Fails if the source denies a dry run of a switch. Any other error is left to the promotion, which retries.
-async fn check_fence_permission<H: MirrorHost>(host: &Rc<H>, own: &Mirror) -> Result<(), CoordError> {
+/// Fails if the source denies a dry run of a switch, and warns if it has none. Any other error is left to the
+/// promotion, which retries.
+async fn check_fence<H: MirrorHost>(
+    host: &Rc<H>,
+    own: &Mirror,
+    found: &mut Outcome,
+) -> Result<(), CoordError> {
     let source = host.open_source(&own.status.definition, Some(&own.status.source_cluster_id));
     let name = own.name.clone().into();
     let request =
@@ -279,6 +284,13 @@ async fn check_fence_permission<H: MirrorHost>(host: &Rc<H>, own: &Mirror) -> Re
     match host.timeout(PROBE_TIMEOUT_TICKS * host.mirrors().tick, source.alter_peer_mirror(request)).await {
         Some(Err(denied @ SourceError::Rejected(ErrorCode::CLUSTER_AUTHORIZATION_FAILED, _))) => {
             Err(unusable(denied))
+        }
+        Some(Err(SourceError::Unsupported(_))) => {
+            found.warnings.push(
+                "The source is Kafka, or has not finalized release 0.4.0, so it is not made read-only and does not become a mirror. Stop its producers: the promotion completes once it is quiet."
+                    .to_owned(),
+            );
+            Ok(())
         }
         _ => Ok(()),
     }

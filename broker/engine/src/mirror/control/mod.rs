@@ -67,12 +67,15 @@ pub(super) fn on_metadata_changed<H: MirrorHost>(host: &Rc<H>) {
 }
 
 /// Sends the reports of this shard's leaders to the active controller. They repeat those that have no effect.
-pub(super) async fn report<H: MirrorHost>(host: &Rc<H>, reports: Vec<LeaderReport>) {
+/// Returns whether it has responded.
+pub(super) async fn report<H: MirrorHost>(host: &Rc<H>, reports: Vec<LeaderReport>) -> bool {
     let generations = {
         let image = host.image();
         image.mirrors().iter().map(|mirror| (mirror.name.clone(), mirror.status.generation)).collect()
     };
-    if let Err(error) = report_mirrors(host, LeaderReports { reports, generations }).await {
+    let outcome = report_mirrors(host, LeaderReports { reports, generations }).await;
+    if let Err(error) = &outcome {
         broker_log::debug!(%error, "the controller has not accepted the reports of mirrored partitions");
     }
+    outcome.is_ok()
 }

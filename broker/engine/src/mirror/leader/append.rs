@@ -6,7 +6,7 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use coord::metadata::mirror::{Divergence, LeaderEvent, MirrorPartition, SourceEpoch};
+use coord::metadata::mirror::{LeaderEvent, MirrorPartition, SourceEpoch};
 use coord::mirror::ProducerIdMap;
 use coord::mirror::batches::{self, ConvertError};
 use coord::planted::PlantedBug;
@@ -28,8 +28,6 @@ use crate::replication::LeaderAppendError;
 const SLICE_BYTES: usize = 256 << 10;
 /// How long a response waits without progress for the controller or the store, before it is dropped.
 const BLOCKED_TICKS_MAX: i64 = 2;
-/// The lag that a compacted partition is always allowed, because progress is noted only once per tick.
-const COMPACTION_LAG_TICKS_MIN: i64 = 5;
 
 /// Why appending has paused.
 enum Pause {
@@ -179,7 +177,10 @@ impl<H: MirrorHost> Fetcher<H> {
             }
             let is_thinned = batch.is_some_and(|(batch, _)| batch.lacks_records());
             if (is_thinned || gap_end > end.max(source_start)) && !response.is_first {
-                check_compaction_lag(&**host, &partition, &log)?;
+                partition.on_compaction_gap(&**host);
+                if let Some(divergence) = partition.missed_tombstones(&**host) {
+                    return Err(Failure::Diverged(divergence));
+                }
             }
             if let Some(missing) = missing_epoch(state, LeaderEpoch(epoch), end, next) {
                 return Ok(Pause::Report(LeaderEvent::SourceEpoch(missing)));
@@ -251,24 +252,6 @@ fn missing_epoch(
     // ignore an entry that it already has.
     let start = if has_epoch(end) { end.next() } else { end };
     Some(SourceEpoch { epoch, start })
-}
-
-/// Called where the source has been compacted. If the copy was behind for too long, the source may have removed
-/// tombstones and markers whose older records the copy has.
-fn check_compaction_lag<H: MirrorHost>(
-    host: &H,
-    partition: &Partition,
-    log: &LeaderLog<H::Disk>,
-) -> Result<(), Failure> {
-    let config = log.log().config();
-    let lag_ms = partition.caught_up_ms.get().map_or(0, |time_ms| host.wall_clock_ms().0 - time_ms);
-    if config.cleanup_compact
-        && !config.planted.has(PlantedBug::MissedTombstonesIgnored)
-        && lag_ms > config.delete_retention_ms.max(ticks_ms(host, COMPACTION_LAG_TICKS_MIN))
-    {
-        return Err(Failure::Diverged(Divergence::MissedTombstones(config.delete_retention_ms)));
-    }
-    Ok(())
 }
 
 /// Called when the source has deleted the records from the log end to `until`. Returns the transactions to

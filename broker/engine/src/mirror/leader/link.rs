@@ -153,6 +153,10 @@ async fn maintain<H: MirrorHost>(host: Rc<H>, link: Rc<Link>) {
         host.sleep(tick).await;
         let (mut deletions, mut intervals_ms) = (Vec::new(), BTreeMap::new());
         for partition in link.partitions.borrow().values() {
+            if let Some(reason) = partition.missed_tombstones(&*host) {
+                partition.unassign();
+                partition.divergence.borrow_mut().get_or_insert(reason);
+            }
             if let Some(reason) = partition.divergence.borrow().clone() {
                 reports::send(&*host, partition, LeaderEvent::Diverged(reason));
                 continue;

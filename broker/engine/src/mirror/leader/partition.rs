@@ -6,6 +6,7 @@ use std::rc::Rc;
 use coord::metadata::MetadataImage;
 use coord::metadata::mirror::{Divergence, Mirror, MirrorPartition, PartitionState, Problem, ProblemKind};
 use coord::mirror::PartitionStatus;
+use coord::planted::PlantedBug;
 use protocol::ErrorCode;
 use storage::config::WriteAccess;
 use storage::disk::Disk;
@@ -18,6 +19,10 @@ use crate::replication::log_start;
 
 /// How long records that were missed stay in the status.
 const MISSED_NOTICE_TICKS: i64 = 3600;
+/// The lag that a compacted partition is always allowed, because progress is noted only once per tick.
+const COMPACTION_LAG_TICKS_MIN: i64 = 5;
+/// How long after a gap a lower `delete.retention.ms` may still arrive from the source.
+const CONFIG_DELAY_TICKS_MAX: i64 = 60;
 
 /// What the partitions of a topic share.
 #[derive(Default)]
@@ -47,6 +52,8 @@ pub(super) struct Partition {
     pub contact_ms: Cell<Option<MonotonicMs>>,
     /// The wall-clock time up to which the source's records are known to be copied.
     pub caught_up_ms: Cell<Option<i64>>,
+    /// When a gap of compaction was recently copied with the largest lag, and that lag in milliseconds.
+    pub gap_lag: Cell<Option<(MonotonicMs, i64)>>,
     /// When the source was last found to have deleted records that were not copied.
     pub missed_ms: Cell<Option<MonotonicMs>>,
     /// A divergence that the metadata does not have yet.
@@ -74,6 +81,7 @@ impl Partition {
             gap_end: Cell::default(),
             contact_ms: Cell::default(),
             caught_up_ms: Cell::default(),
+            gap_lag: Cell::default(),
             missed_ms: Cell::default(),
             divergence: RefCell::default(),
             problem: RefCell::default(),
@@ -146,11 +154,34 @@ impl Partition {
         }
     }
 
+    /// Called before a gap is copied where the source has been compacted.
+    pub(super) fn on_compaction_gap(&self, host: &impl MirrorHost) {
+        let lag_ms = self.caught_up_ms.get().map_or(0, |time_ms| host.wall_clock_ms().0 - time_ms);
+        if self.recent_gap_lag_ms(host).is_none_or(|largest_ms| largest_ms <= lag_ms) {
+            self.gap_lag.set(Some((host.now_ms(), lag_ms)));
+        }
+    }
+
+    fn recent_gap_lag_ms(&self, host: &impl MirrorHost) -> Option<i64> {
+        let (time_ms, lag_ms) = self.gap_lag.get()?;
+        (host.now_ms() - time_ms < ticks_ms(host, CONFIG_DELAY_TICKS_MAX)).then_some(lag_ms)
+    }
+
+    /// If the copy was behind for too long at a gap, the source may have removed tombstones and markers whose older
+    /// records the copy has. The source's configs arrive later than its records, so this is checked repeatedly.
+    pub(super) fn missed_tombstones(&self, host: &impl MirrorHost) -> Option<Divergence> {
+        let (lag_ms, config) = (self.recent_gap_lag_ms(host)?, host.store().partition(&self.id)?.config());
+        let is_too_late = config.cleanup_compact
+            && !config.planted.has(PlantedBug::MissedTombstonesIgnored)
+            && lag_ms > config.delete_retention_ms.max(ticks_ms(host, COMPACTION_LAG_TICKS_MIN));
+        is_too_late.then_some(Divergence::MissedTombstones(config.delete_retention_ms))
+    }
+
     pub(super) fn status(&self, host: &impl MirrorHost) -> Option<PartitionStatus> {
-        let MirrorPartition { may_be_trimmed, kept_below, .. } = *self.state(&host.image())?.1;
-        let log = host.store().partition(&self.id)?;
+        let (image, log) = (host.image(), host.store().partition(&self.id)?);
+        let (_, state) = self.state(&image)?;
         let (offsets, source_start) = (log.offsets(), self.source_start.get());
-        let is_trimmed = may_be_trimmed && source_start.is_some_and(|start| lacks_records(&log, start));
+        let is_trimmed = source_start.is_some_and(|start| lacks_records(state, &log, start));
         let is_recent =
             |time_ms: &MonotonicMs| host.now_ms() - *time_ms < ticks_ms(host, MISSED_NOTICE_TICKS);
         let missed = self.missed_ms.get().filter(is_recent).map(|_| {
@@ -158,16 +189,17 @@ impl Partition {
                 "the source deleted records before they were copied; raise its retention, or reduce the lag";
             self.problem(ProblemKind::RecordsMissed, message)
         });
-        let kept = source_start.filter(|start| offsets.log_start_offset < *start && *start <= kept_below).map(|_| {
+        let kept = source_start.filter(|start| offsets.log_start_offset < *start && *start <= state.kept_below).map(|_| {
             let message = "the source lacked the oldest records when it took over; they are kept here until it deletes later ones";
             self.problem(ProblemKind::Notice, message)
         });
+        let is_verified = self.is_verified.get() && self.missed_tombstones(host).is_none();
         Some(PartitionStatus {
             id: self.id,
             log_start_offset: offsets.log_start_offset,
             high_watermark: offsets.high_watermark,
             source_end: self.source_end.get(),
-            verified_epoch: self.route.get().filter(|_| self.is_verified.get()).map(|(_, epoch)| epoch),
+            verified_epoch: self.route.get().filter(|_| is_verified).map(|(_, epoch)| epoch),
             gap_end: self.gap_end.get().unwrap_or(offsets.log_end_offset),
             is_trimmed,
             problem: self.problem.borrow().clone().or(missed).or(kept),
@@ -175,8 +207,15 @@ impl Partition {
     }
 }
 
-/// Whether a copy starts after its source, or was compacted although the source's topic is not.
-pub(in crate::mirror) fn lacks_records<D: Disk>(log: &PartitionLog<D>, source_start: Offset) -> bool {
-    source_start < log.offsets().log_start_offset
-        || !log.config().cleanup_compact && source_start < log.clean_end()
+/// Whether the source has records that were given up in the copy, or deleted or compacted there in a drill.
+pub(in crate::mirror) fn lacks_records<D: Disk>(
+    state: &MirrorPartition,
+    log: &PartitionLog<D>,
+    source_start: Offset,
+) -> bool {
+    let is_trimmed = || {
+        source_start < log.offsets().log_start_offset
+            || !log.config().cleanup_compact && source_start < log.clean_end()
+    };
+    state.lost.as_ref().is_some_and(|lost| source_start < lost.end) || state.may_be_trimmed && is_trimmed()
 }

@@ -48,7 +48,7 @@ pub(super) async fn run<H: MirrorHost>(host: Rc<H>) {
         let reports: Vec<_> = std::iter::from_fn(next).take(REPORTS_PER_REQUEST).collect();
         match reports.is_empty() {
             true => queue.added.wait().await,
-            false => control::report(&host, reports).await,
+            false => _ = control::report(&host, reports).await,
         }
     }
 }

@@ -156,6 +156,7 @@ impl Led {
             Activity::Resync(..) => {
                 partition.gap_end.set(None);
                 partition.caught_up_ms.set(None);
+                partition.gap_lag.set(None);
                 Some(run_resync(Rc::clone(host), partition, Rc::clone(&link().source)).boxed_local())
             }
             Activity::Stop(..) => Some(stop::run(Rc::clone(host), partition).boxed_local()),

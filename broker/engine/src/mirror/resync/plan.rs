@@ -39,15 +39,28 @@ impl<H: MirrorHost> Attempt<H> {
     ) -> Result<Option<Offset>, ResyncError> {
         let log_end = self.log.offsets().log_end_offset;
         let end = match resync {
+            Resync::ToCut(offset) if log_end < offset => {
+                return Err(self.cannot_return(
+                    format!("the log has lost its records from offset {log_end} on"),
+                    offset,
+                ));
+            }
             Resync::ToCut(offset) => offset,
             Resync::ToSource(limit) => {
                 // A failback, which has a limit, does not copy a whole log again without an operator's decision.
-                let needs_all = limit.is_none() && self.partition.may_be_trimmed;
+                let needs_all = limit.is_none();
                 self.find_common_end(limit.unwrap_or(log_end).min(log_end), needs_all, source).await?
             }
         };
         let mut starts = self.log.producers().into_iter().filter_map(|producer| producer.transaction_start);
         Ok((end < log_end || starts.any(|start| self.source_lacks(resync, start))).then_some(end))
+    }
+
+    fn cannot_return(&self, cause: impl std::fmt::Display, cut_end: Offset) -> ResyncError {
+        ResyncError::Blocked(format!(
+            "{cause}, so it cannot return to the cut at offset {cut_end}. To fail over with all copied records, run 'brokerctl mirror failover {}' without --consistent.",
+            self.mirror
+        ))
     }
 
     /// Whether the source took over without the record at `offset`. It may then never end its transaction.
@@ -73,7 +86,7 @@ impl<H: MirrorHost> Attempt<H> {
         let (leader, current_leader_epoch) = source_leader(source, id).await?;
         let range = source.log_ranges(vec![id]).await?.pop().unwrap_or(Err(ErrorCode::UNKNOWN_SERVER_ERROR));
         let (range, log_start) = (range.map_err(rejected)?, self.log.exact_log_start_offset()?);
-        if needs_all && lacks_records(&self.log, range.log_start_offset) {
+        if needs_all && lacks_records(&self.partition, &self.log, range.log_start_offset) {
             return Ok(Offset::ZERO);
         }
         let (floor, mut limit) = (log_start.max(range.log_start_offset), limit.min(range.high_watermark));
@@ -167,10 +180,8 @@ impl<H: MirrorHost> Attempt<H> {
             let is_uploaded = log.manifest().is_some_and(|manifest| stable_end < end.min(manifest.end));
             let may_be_evicted = is_evicted || has_source && is_uploaded;
             if (may_be_evicted || log.clean_end() > stable_end) && !has_source {
-                return Err(ResyncError::Blocked(format!(
-                    "records after the cut have already affected compaction or tiering, so the log cannot return to offset {end}. To fail over with all copied records, run 'brokerctl mirror failover {}' without --consistent.",
-                    self.mirror
-                )));
+                let cause = "records after the cut have already affected the log's compaction or tiering";
+                return Err(self.cannot_return(cause, end));
             } else if has_source && (may_be_compacted || log.may_be_compacted_beyond(stable_end))
                 || may_be_evicted && stable_end <= log_start
                 || stable_end < end && self.source_lacks(resync, stable_end)

@@ -24,7 +24,11 @@ fn authorize(call: &Call, operations: &[Operation]) -> Result<(), Rejection> {
 /// Nodes of earlier releases know nothing of mirrors.
 fn check_finalized(call: &Call) -> Result<(), Rejection> {
     match call.shard.image().format_version() < FormatVersion::V3 {
-        true => Err((ErrorCode::UNSUPPORTED_VERSION, "mirroring needs a finalized upgrade".to_owned())),
+        true => Err((
+            ErrorCode::UNSUPPORTED_VERSION,
+            "mirroring needs a finalized upgrade: upgrade all nodes, then run 'brokerctl cluster finalize'"
+                .to_owned(),
+        )),
         false => Ok(()),
     }
 }

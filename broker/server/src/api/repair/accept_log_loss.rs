@@ -3,8 +3,8 @@
 use std::rc::Rc;
 
 use broker_engine::data::host::AppendHost;
-use broker_engine::remote;
 use broker_engine::repair::{LossRequest, accept_loss};
+use broker_engine::{mirror, remote};
 use protocol::messages::accept_log_loss::{AcceptLogLossRequest, AcceptLogLossResponse};
 use storage::Offset;
 
@@ -26,6 +26,10 @@ pub(crate) async fn handle(call: Call) -> HandlerResult {
 }
 
 async fn accept(shard: Rc<Shard>, loss: LossRequest) -> Result<(), RepairRequestError> {
+    mirror::accept_loss(&shard, loss, async |loss| accept_in_tier(Rc::clone(&shard), loss).await).await
+}
+
+async fn accept_in_tier(shard: Rc<Shard>, loss: LossRequest) -> Result<(), RepairRequestError> {
     if let Some(log) = shard.store().partition(&loss.id) {
         if remote::repair::is_tiered_loss(&*shard, &log, &loss) {
             return remote::repair::accept_loss(shard, loss).await.map_err(from_tiering_error);

@@ -369,7 +369,7 @@ impl Edit<'_> {
         let count = self.set_states(&|id, topic, index| match &topic.partitions[index].state {
             _ if !ids.is_empty() && !ids.contains(&id) => None,
             // Only its leader knows whether it is one of them.
-            PartitionState::Copying if has_trimmed && topic.partitions[index].may_be_trimmed => {
+            PartitionState::Copying if has_trimmed && topic.partitions[index].may_lack_records() => {
                 Some(PartitionState::Resyncing(Resync::ToSource(None)))
             }
             PartitionState::Diverged(reason) => {

@@ -30,9 +30,7 @@ pub use topics::*;
 pub use truncation::{create_diverged_topic, diverged_acls, diverged_topic_name};
 use uuid::Uuid;
 
-use crate::mirror::{
-    Mirror, MirrorChange, MirrorStatus, MirrorTopic, PartitionState, Phase, Problem, ProblemKind,
-};
+use crate::mirror::{Mirror, MirrorChange, MirrorStatus, MirrorTopic, PartitionState, Problem, ProblemKind};
 use crate::{MetadataImage, MetadataRecord};
 
 /// Collects the records and the outcome of a decision about one mirror.
@@ -61,12 +59,11 @@ impl<'a> Edit<'a> {
         match self.mirror() {
             Some(mirror) if mirror.status == status => return,
             Some(mirror) if mirror.status.phase != status.phase => {
-                let has_copies = |phase: Phase| phase.is_copying() || phase == Phase::Paused;
                 let is_lasting = |problem: &&Problem| {
                     use ProblemKind::{NotWritable, SourceTopicGone, Sync, TopicSkipped, Trimmed};
                     matches!(problem.kind, NotWritable | SourceTopicGone | Sync | TopicSkipped | Trimmed)
-                        && has_copies(mirror.status.phase)
-                        && has_copies(status.phase)
+                        && mirror.status.phase.has_copies()
+                        && status.phase.has_copies()
                 };
                 let lasting = mirror.problems.iter().filter(is_lasting).cloned();
                 let problems: Vec<_> = lasting.chain(status.unconfirmed_source(self.name)).collect();

@@ -125,6 +125,7 @@ impl<'a> Edit<'a> {
         let partition = |index| {
             let (mut new, old) = (partition(index), earlier.and_then(|link| link.partitions.get(index)));
             new.may_be_trimmed |= old.is_some_and(|old| old.may_be_trimmed);
+            new.lost = old.and_then(|old| old.lost.clone());
             new
         };
         let partitions = (0..topic.partitions.len()).map(partition).collect();

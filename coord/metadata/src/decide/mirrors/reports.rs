@@ -45,6 +45,13 @@ pub fn report_mirrors(
             (LeaderEvent::Saved(saved), PartitionState::Resyncing(_)) => {
                 truncation::on_saved(&image, mirror, report.id, *saved)
             }
+            (LeaderEvent::LostTail, _) if mirror.status.phase.has_copies() => {
+                let mut next = partition.clone();
+                next.forget_progress();
+                [MirrorChange::Cut(None), MirrorChange::Partition(report.id, next)]
+                    .map(|change| change.record(&mirror.name))
+                    .into()
+            }
             _ => change_state(mirror, partition, report).into_iter().collect(),
         };
         image.replay_all(&records).expect("the records were decided on this image");
@@ -66,6 +73,10 @@ fn change_state(mirror: &Mirror, current: &MirrorPartition, report: LeaderReport
             epochs.drain(..epochs.len().saturating_sub(SOURCE_EPOCHS_MAX));
         }
         (LeaderEvent::CaughtUp(time_ms), PartitionState::Copying) => next.caught_up_ms = Some(time_ms),
+        (LeaderEvent::LostRecords(lost), _) => {
+            let earlier = next.lost.unwrap_or(lost.clone());
+            next.lost = Some(lost.start.min(earlier.start)..lost.end.max(earlier.end));
+        }
         (LeaderEvent::Diverged(reason), PartitionState::Copying) => {
             next.state = PartitionState::Diverged(reason)
         }

@@ -2,13 +2,13 @@
 
 use coord_base::config::{ROLE_COPY, ROLE_FENCED};
 use coord_base::types::BrokerId;
-use storage::{Offset, PartitionId, TopicIdPartition};
+use storage::{LeaderEpoch, Offset, PartitionId, TopicIdPartition};
 
 use super::*;
 use crate::PartitionImage;
 use crate::decide::FORMAT_VERSION;
 use crate::decide::testing::replay;
-use crate::mirror::{Definition, Fork, MirrorPartition, Phase, Switch};
+use crate::mirror::{Cut, Definition, Fork, MirrorPartition, Phase, Switch, Truncation};
 
 const TOPIC: Uuid = Uuid::from_u128(7);
 const PEER_TOPIC: Uuid = Uuid::from_u128(8);
@@ -120,6 +120,31 @@ fn the_end_of_a_drill_keeps_the_age_of_the_copy() {
 
     west.fail_back(5, PeerSwitch::Stopped).unwrap();
     assert_eq!((partition(&west).caught_up_ms, partition(&west).may_be_trimmed), (Some(3), true));
+}
+
+#[test]
+fn an_unclean_election_invalidates_the_cut_and_the_age_of_a_copy_unless_it_is_a_truncation() {
+    let id = TopicIdPartition::new(TOPIC, PartitionId(0));
+    let truncating = PartitionState::Truncating(Truncation::at(Offset(1), LeaderEpoch(0)));
+    for (state, expected) in [(PartitionState::Copying, (false, Some(0))), (truncating, (true, Some(3)))] {
+        let mut west = Cluster::new();
+        west.fail_back(5, PeerSwitch::Stopped).unwrap();
+        let partition = MirrorPartition { caught_up_ms: Some(3), ..state.into() };
+        let changes =
+            [MirrorChange::Partition(id, partition), MirrorChange::Cut(Some(Arc::new(Cut::default())))];
+        replay(&mut west.0, &changes.map(|change| change.record("dr")));
+
+        let (old, epoch) = (west.0.partition(id).unwrap().clone(), LeaderEpoch(1));
+        let partition_epoch = old.partition_epoch + 1;
+        let state =
+            PartitionImage { leader_epoch: epoch, last_unclean_epoch: epoch, partition_epoch, ..old }.into();
+        replay(
+            &mut west.0,
+            &[MetadataRecord::PartitionChange { topic_id: TOPIC, partition: id.partition, state }],
+        );
+        let mirror = west.0.mirrors().get("dr").unwrap();
+        assert_eq!((mirror.cut.is_some(), mirror.partition(id).unwrap().caught_up_ms), expected);
+    }
 }
 
 #[test]

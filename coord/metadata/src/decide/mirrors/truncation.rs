@@ -169,6 +169,7 @@ pub(super) fn on_saved(
         replaced_from: partition.replaced_from.into_iter().chain(truncation.replaced_from).min(),
         may_be_trimmed: partition.may_be_trimmed && !truncation.restarts,
         kept_below: if truncation.restarts { Offset::ZERO } else { partition.kept_below },
+        lost: partition.lost.clone().filter(|lost| !truncation.restarts && lost.start < truncation.end),
     };
     // The state comes first, so that the leader never leads the new epoch with its old log.
     let mut records = vec![

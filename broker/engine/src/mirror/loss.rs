@@ -1,0 +1,62 @@
+//! Tells a mirror of the losses that `log repair` accepts in a copy, whose source may still have the records.
+
+use std::rc::Rc;
+
+use coord::config::ROLE_COPY;
+use coord::metadata::mirror::{LeaderEvent, LeaderReport};
+use protocol::ErrorCode;
+use storage::TopicIdPartition;
+
+use super::{MirrorHost, control};
+use crate::repair::LossRequest;
+
+type LossError = (ErrorCode, String);
+
+/// Runs `accept`, which gives up records or only validates that. For a copy, the metadata has the loss first.
+pub async fn accept_loss<H: MirrorHost>(
+    host: &Rc<H>,
+    loss: LossRequest,
+    accept: impl AsyncFn(LossRequest) -> Result<(), LossError>,
+) -> Result<(), LossError> {
+    let is_copy = host
+        .image()
+        .topic_by_id(loss.id.topic_id)
+        .is_some_and(|topic| topic.mirror_role() == Some(ROLE_COPY));
+    let Some(log) = host.store().partition(&loss.id).filter(|_| is_copy && !loss.validate_only) else {
+        return accept(loss).await;
+    };
+    accept(LossRequest { validate_only: true, ..loss }).await?;
+    if !log.damage().is_incomplete || loss.start != log.offsets().log_end_offset {
+        report(host, loss.id, LeaderEvent::LostRecords(loss.start..loss.end)).await?;
+        return accept(loss).await;
+    }
+    // The mirror copies a lost tail again, unless salvaged batches follow it.
+    report(host, loss.id, LeaderEvent::LostTail).await?;
+    accept(loss).await?;
+    let salvaged = loss.start..log.offsets().log_end_offset;
+    if !salvaged.is_empty() && log.has_gaps() {
+        report(host, loss.id, LeaderEvent::LostRecords(salvaged)).await?;
+    }
+    Ok(())
+}
+
+async fn report<H: MirrorHost>(
+    host: &Rc<H>,
+    id: TopicIdPartition,
+    event: LeaderEvent,
+) -> Result<(), LossError> {
+    let epoch = || host.image().partition(id).map(|state| state.leader_epoch);
+    let generation = || host.image().mirrors().of_topic(id.topic_id).map(|mirror| mirror.status.generation);
+    let before = (epoch(), generation());
+    let Some(leader_epoch) = before.0 else { return Ok(()) };
+    // The controller ignores a report that an election or a switch has overtaken.
+    match control::report(host, vec![LeaderReport { id, leader_epoch, event }]).await
+        && (epoch(), generation()) == before
+    {
+        true => Ok(()),
+        false => Err((
+            ErrorCode::REPLICA_NOT_AVAILABLE,
+            "The mirror has not recorded the loss; try again.".to_owned(),
+        )),
+    }
+}

@@ -1,0 +1,75 @@
+//! Tests of a standby that loses or misses records which its source has.
+
+use super::accidents::await_unhealthy;
+use super::commands::{assert_has, mirrored_pair};
+use super::*;
+use crate::harness::brokerctl::{numbers, replicas};
+use crate::harness::cluster::RunningCluster;
+use crate::tiering::corrupt;
+
+#[test]
+fn records_that_a_repair_gives_up_are_copied_again_before_a_promotion() {
+    let (source, mut target) = mirrored_pair();
+    for record in ["precious\n", "last\n"] {
+        brokerctl(&source, "produce t", record);
+    }
+    await_copied(&target, &source, "t");
+    assert_eq!(target.broker.take().expect("running").terminate(), Some(0));
+    corrupt("precious", &target.data_dir().join("topics/t-0/00000000000000000000.log"));
+    target.restart();
+    error_of(&target, "log verify t");
+    wait_until(|| try_brokerctl(&target, "log repair t --execute", "").is_ok());
+
+    assert_has(&await_unhealthy(&target, "trimmed"), &["'brokerctl mirror resync dr'"]);
+    assert_has(&error_of(&target, "mirror promote dr"), &["would lose records of t"]);
+    run(&target, "mirror resync dr --wait 45");
+    run(&target, "mirror promote dr --wait 45");
+    assert_eq!(run(&target, "consume t"), numbers(1..=3) + "precious\nlast\n");
+}
+
+#[test]
+fn a_consistent_failover_does_not_accept_a_log_that_ends_before_its_cut() {
+    let mut source = Site::start(&[]);
+    let mut target = RunningCluster::start(3, &["offsets_topic_num_partitions=2", "low_space_bytes=1MiB"]);
+    run(&source, "topic create t");
+    brokerctl(&source, "produce t", &numbers(1..=3));
+    create(target.node(1), &source, "");
+    await_copied(target.node(1), &source, "t");
+    run(target.node(1), "partition move t --to 3,2");
+    wait_until(|| replicas(target.node(1), "t") == (vec![vec![3, 2]], true));
+    assert_eq!(target.terminate(2), Some(0));
+    let produce_ms = now_ms();
+    brokerctl(&source, "produce t", &numbers(4..=6));
+    await_copied(target.node(1), &source, "t");
+    await_cut(target.node(1), produce_ms);
+    source.kill();
+    assert_eq!(target.terminate(3), Some(0));
+    target.restart(2);
+
+    wait_until(|| try_brokerctl(target.node(1), "mirror failover dr --consistent --no-wait", "").is_ok());
+    wait_until(|| try_brokerctl(target.node(1), "partition elect t --unclean", "").is_ok());
+    assert_has(&await_problem(target.node(1), "diverged"), &["from offset 3 on", "without --consistent"]);
+    run(target.node(1), "mirror failover dr --wait 45");
+    assert_eq!(run(target.node(1), "consume t"), numbers(1..=3));
+}
+
+#[test]
+fn a_missed_tombstone_is_noticed_if_its_retention_was_lowered_during_an_outage() {
+    let (source, mut target) = (Site::start(&["log_cleaner_backoff_ms=50"]), Site::start(&[]));
+    run(&source, "topic create t --config cleanup.policy=compact --config max.compaction.lag.ms=1");
+    brokerctl(&source, "produce t -K :", "gone:secret\n");
+    create(&target, &source, "");
+    await_copied(&target, &source, "t");
+    target.kill();
+    run(&source, "topic alter t --set delete.retention.ms=6000");
+    brokerctl(&source, "produce t --json-input", "{\"key\":\"gone\",\"value\":null}\n");
+    wait_until(|| {
+        brokerctl(&source, "produce t -K :", "other:1\n");
+        !run(&source, "consume t --json").contains("gone")
+    });
+    target.restart();
+    assert_has(&await_unhealthy(&target, "diverged"), &["missed tombstones", "raise that in the source"]);
+    run(&target, "mirror resync dr --wait 45");
+    await_copied(&target, &source, "t");
+    assert!(!run(&target, "consume t").contains("secret"));
+}
