@@ -443,6 +443,17 @@ impl<D: Disk> RetainedFiles<D> {
         }
     }
 
+    /// Opens the tombstone log if [`discard`](Self::discard) would add to it. That needs free space, so it must
+    /// precede a change that cannot be undone.
+    pub(crate) async fn prepare_discard(
+        &self,
+        id: TopicIdPartition,
+        positions: Range<SegmentPosition>,
+    ) -> Result<(), StorageError> {
+        let has_spans = self.table().spans(id, positions).next().is_some();
+        if has_spans { Box::pin(self.write_tombstones()).await } else { Ok(()) }
+    }
+
     /// Ends spans of a log that have been copied and synced.
     pub(crate) fn mark_spans_drained(&self, id: TopicIdPartition, spans: &[Span]) {
         // No tombstone may cover a file between two runs: that file may be lost, and be restored later.

@@ -802,6 +802,30 @@ fn a_truncation_is_not_misled_by_corrupt_offsets() {
 }
 
 #[test]
+fn corrupt_offsets_do_not_make_a_truncation_remove_earlier_batches() {
+    let sparse =
+        [spec(0, &Rc::new(storage::LogConfig { index_interval_bytes: 1 << 20, ..small_log_config() }))];
+    let intact = SimDisk::new(1);
+    let (mut run, log) = Run::open_cold(&intact, &small_store_config(0, 1), &sparse, BATCHES as u64);
+    let peer = Peer { content: run.read_all(&log, Offset::ZERO, 1 << 20), missing: 0..0 };
+    run.shutdown();
+    let size = peer.content.len() / BATCHES as usize;
+    // The low bytes of the base offset and of the last offset delta, in the batches at offsets 7 and 8.
+    for byte in [7, 26, size + 7, size + 26] {
+        let disk = intact.crash(Survival::Everything, 1);
+        disk.corrupt(&segments(&disk)[1], byte as u64, 16);
+        let mut run = Run::open(&disk, small_store_config(0, 1), sparse.to_vec()).unwrap();
+        let (log, id) = (run.log(&sparse[0]), sparse[0].id());
+        let truncate = |run: &mut Run| {
+            run.pool.run_until(run.store.truncate_to_last_batch(&id, Offset::ZERO, Offset(11)))
+        };
+        assert!(truncate(&mut run).is_err() && log.is_damaged(), "{byte}");
+        run.pool.run_until(run.store.repair(&log, &peer)).unwrap();
+        assert_eq!(truncate(&mut run).unwrap(), Offset(11), "{byte}");
+    }
+}
+
+#[test]
 fn the_only_replica_salvages_a_damaged_segment_without_its_checkpoints() {
     let (disk, peer) = stopped_store();
     let size = peer.content.len() as u64 / BATCHES as u64;

@@ -483,6 +483,25 @@ fn a_truncation_holds_if_one_copy_of_the_tombstones_is_lost() {
 }
 
 #[test]
+fn a_truncation_waits_for_space_for_its_tombstone_instead_of_failing_the_store() {
+    let mut topic = Topic::new(config()).restart(config(), |_| ());
+    // A failed write closes the tombstone log.
+    topic.disk.fill_up_for_writes("copy");
+    let deleted = topic.specs.pop().unwrap().id();
+    topic.run.pool.run_until(topic.run.store.delete_partition(&deleted)).unwrap();
+    let truncate = |topic: &mut Topic| {
+        topic.run.pool.run_until(topic.run.store.truncate_to(&topic.specs[0].id(), Offset(20)))
+    };
+    let error = truncate(&mut topic).unwrap_err();
+    assert!(matches!(&error, storage::ReadError::Storage(error) if error.is_out_of_space()), "{error}");
+    topic.disk.clear_disk_full();
+    truncate(&mut topic).unwrap();
+    let kept = topic.expected[0].len() / 3;
+    topic.expected[0].truncate(kept);
+    topic.crash().assert_readable();
+}
+
+#[test]
 fn a_file_without_its_index_is_kept_for_the_operator() {
     let topic = Topic::new(config());
     let file = data_files(&topic.disk)[1].clone();

@@ -213,6 +213,8 @@ impl<D: Disk> ShardStore<D> {
                 None => return Ok(log.state.borrow().log_end),
             },
         };
+        let removed = SegmentPosition::end_of(&truncation.segments)..SegmentPosition::MAX;
+        shared.retained.prepare_discard(log.id, removed).await?;
         let result = match self.commit_truncation(&log, &truncation).await {
             Ok(checkpoint) => self.apply_truncation(&log, truncation, checkpoint, stash).await,
             // The truncation was not committed, so the log is unchanged.
@@ -336,7 +338,8 @@ impl<D: Disk> ShardStore<D> {
 }
 
 impl<D: Disk> LogInner<D> {
-    /// The end of the last batch below `limit`, or the start of the log if there is none.
+    /// The end of the last batch below `limit`, or the start of the log if there is none. Fails if a corrupt batch
+    /// may have ended the search early.
     async fn last_batch_end(&self, limit: Offset) -> Result<Offset, ReadError> {
         let segments = self.state.borrow().segments.clone();
         for segment in segments.iter().rev().filter(|segment| segment.base_offset < limit) {
@@ -344,9 +347,13 @@ impl<D: Disk> LogInner<D> {
             let indexed_position =
                 self.with_index(segment, is_active, |i| i.position_floor(base, Offset(limit.0 - 1))).await?;
             let file = self.open_segment(segment).await?;
+            let offsets = base..self.state.borrow().log_end;
             for from in [indexed_position, 0] {
-                let mut found = None;
-                let scanned = scan_batches(&file, from, segment.size, |_, batch| {
+                let (mut found, mut damage) = (None, None);
+                let scanned = scan_batches(&file, from, segment.size, |position, batch| {
+                    let previous_end = found.or((from == 0).then_some(base));
+                    let checked = self.state.borrow().check_batch(batch, previous_end, &offsets, &[]);
+                    damage = damage.or(checked.err().map(|reason| (position, reason)));
                     if batch.last_offset() >= limit.0 {
                         return ControlFlow::Break(());
                     }
@@ -354,14 +361,16 @@ impl<D: Disk> LogInner<D> {
                     ControlFlow::Continue(())
                 })
                 .await?;
-                match (scanned.end, found) {
-                    (ScanEnd::NotABatch(_), _) if from == 0 => {
-                        return Err(self
-                            .corruption_error(segment, scanned.position, "not a record batch")
-                            .into());
+                let damage = match scanned.end {
+                    ScanEnd::NotABatch(_) => Some((scanned.position, Corruption::NotABatch)),
+                    _ => damage.filter(|_| found != Some(limit)),
+                };
+                match (damage, found) {
+                    (Some((position, reason)), _) if from == 0 => {
+                        return Err(self.corruption_error(segment, position, &reason.to_string()).into());
                     }
-                    (ScanEnd::NotABatch(_), _) | (_, None) => {}
-                    (_, Some(end)) => return Ok(end),
+                    (None, Some(end)) => return Ok(end),
+                    _ => {}
                 }
             }
         }
