@@ -8,6 +8,8 @@ use std::collections::BTreeMap;
 use crate::config::resolve::effective_value;
 use crate::config::{MIGRATION_SOURCE, MIRROR_ROLE, TopicDefaults, topic_config, validate_topic_configs};
 
+const CLEANUP_POLICY: &str = "cleanup.policy";
+
 /// These configs refer to brokers of the source cluster, or to another migration or mirror.
 const NOT_COPIED: [&str; 4] = [
     "leader.replication.throttled.replicas",
@@ -29,7 +31,7 @@ const LOCAL_PREFIXES: [&str; 6] = [
 /// Configs that decide which records are deleted and which timestamps they have. A topic is not copied
 /// without them.
 const REQUIRED: [&str; 6] = [
-    "cleanup.policy",
+    CLEANUP_POLICY,
     "delete.retention.ms",
     "message.timestamp.type",
     "min.compaction.lag.ms",
@@ -104,7 +106,11 @@ pub fn follow(
             value: effective_value(definition, &BTreeMap::new(), defaults).0,
             is_override: false,
         });
-        let value = value_to_set(config, default.as_ref()).map(str::to_owned);
+        // A change of this cluster's default must not compact a copy, even until the next comparison.
+        let value = match name == CLEANUP_POLICY {
+            true => config.value.clone(),
+            false => value_to_set(config, default.as_ref()).map(str::to_owned),
+        };
         if value.as_ref() == current.get(name) {
             continue;
         }
@@ -124,17 +130,29 @@ pub fn follow(
     followed
 }
 
-/// Whether a change of the `current` overrides lets a topic delete records that it keeps now. Tombstones do not
-/// count, because a mirror needs their retention to notice that it has missed one.
-pub fn deletes_records(
-    (name, value): &(String, Option<String>),
+/// Omits from `changes` of the `current` overrides whatever lets a topic delete records that it keeps now.
+/// Tombstones do not count, because a mirror needs their retention to notice that it has missed one.
+pub fn without_deletions(
+    changes: &[(String, Option<String>)],
     current: &BTreeMap<String, String>,
     defaults: &TopicDefaults,
-) -> bool {
-    topic_config(name).filter(|_| name != "delete.retention.ms").is_some_and(|definition| {
+) -> Vec<(String, Option<String>)> {
+    let harmless = |change @ (name, value): &(String, Option<String>)| {
+        let Some(definition) = topic_config(name).filter(|_| name != "delete.retention.ms") else {
+            return Some(change.clone());
+        };
+        let old = effective_value(definition, current, defaults).0;
         let new = value.clone().unwrap_or_else(|| effective_value(definition, &BTreeMap::new(), defaults).0);
-        deletes_sooner(name, &new, &effective_value(definition, current, defaults).0)
-    })
+        match deletes_sooner(name, &new, &old) {
+            false => Some(change.clone()),
+            // Compaction must end at once, because the source keeps every record from now on.
+            true if old.contains("compact") && !new.contains("compact") => {
+                Some((name.clone(), Some(String::new())))
+            }
+            true => None,
+        }
+    };
+    changes.iter().filter_map(harmless).collect()
 }
 
 /// The `min.insync.replicas` of a new copy, if the source's is stricter than this cluster's default. Producers
@@ -157,7 +175,7 @@ fn deletes_sooner(name: &str, new: &str, old: &str) -> bool {
         "retention.ms" | "retention.bytes" | "delete.retention.ms" | "min.compaction.lag.ms" => {
             limit(new) < limit(old)
         }
-        "cleanup.policy" => {
+        CLEANUP_POLICY => {
             ["compact", "delete"].iter().any(|policy| new.contains(policy) && !old.contains(policy))
         }
         _ => false,
@@ -183,6 +201,10 @@ mod tests {
         SourceConfig { name, value, is_override: source == "topic", is_default: source == "default" }
     }
 
+    fn change(name: &str, value: Option<&str>) -> (String, Option<String>) {
+        (name.to_owned(), value.map(str::to_owned))
+    }
+
     fn is_copied(name: &str, (value, source): (&str, &str), current: Option<(&str, bool)>) -> bool {
         let current =
             current.map(|(value, is_override)| TargetConfig { value: value.to_owned(), is_override });
@@ -202,12 +224,32 @@ mod tests {
         let current =
             [("retention.ms", "-1"), ("cleanup.policy", "compact"), ("flush.ms", "1"), (MIRROR_ROLE, "copy")];
         let current = current.map(|(name, value)| (name.to_owned(), value.to_owned())).into();
-        let expected =
-            [("retention.ms".to_owned(), Some("1000".to_owned())), ("cleanup.policy".to_owned(), None)];
+        let expected = |policy| [change("retention.ms", Some("1000")), change(CLEANUP_POLICY, policy)];
         let followed = follow(&source, &current, &TopicDefaults::default());
-        assert_eq!(followed.changes, expected);
+        assert_eq!(followed.changes, expected(Some("delete")));
         assert!(matches!(&followed.rejected[..], [(name, _)] if name == "vendor.option"));
-        assert_eq!(follow(&source[..1], &current, &TopicDefaults::default()).changes, expected);
+        assert_eq!(follow(&source[..1], &current, &TopicDefaults::default()).changes, expected(None));
+    }
+
+    #[test]
+    fn an_unconfirmed_copy_takes_no_config_that_deletes_records_and_stops_compacting() {
+        for (name, old, new, expected) in [
+            ("retention.ms", "-1", "1000", None),
+            ("retention.ms", "1000", "-1", Some("-1")),
+            ("delete.retention.ms", "5000", "1000", Some("1000")),
+            (CLEANUP_POLICY, "delete", "compact", None),
+            (CLEANUP_POLICY, "compact", "compact,delete", None),
+            (CLEANUP_POLICY, "compact,delete", "delete", Some("delete")),
+            (CLEANUP_POLICY, "compact", "delete", Some("")),
+        ] {
+            let current = [(name.to_owned(), old.to_owned())].into();
+            let kept = without_deletions(&[change(name, Some(new))], &current, &TopicDefaults::default());
+            assert_eq!(
+                kept,
+                Vec::from_iter(expected.map(|value| change(name, Some(value)))),
+                "{old} to {new}"
+            );
+        }
     }
 
     #[test]

@@ -219,22 +219,26 @@ impl<H: MirrorHost> Pass<'_, H> {
     /// Withholds the configs that delete records until the source has confirmed a copy's logs. A source that was
     /// restored has older configs too, and the copy may hold records that it has lost.
     async fn withhold_deletions(&self, topics: &mut [Surveyed<'_>]) {
-        let deletes = |topic: &str, change: &(String, Option<String>)| {
-            self.host.image().topic(topic).is_some_and(|local| {
-                self.host.with_topic_defaults(|defaults| {
-                    configs::deletes_records(change, &local.configs, defaults)
-                })
-            })
-        };
-        if !topics.iter().any(|topic| topic.configs.iter().any(|it| deletes(&topic.source.name, it))) {
+        let (image, mut deleting) = (self.host.image(), Vec::new());
+        for topic in topics.iter_mut().filter(|topic| !topic.configs.is_empty()) {
+            let Some(local) = image.topic(&topic.source.name) else { continue };
+            let harmless = self.host.with_topic_defaults(|defaults| {
+                configs::without_deletions(&topic.configs, &local.configs, defaults)
+            });
+            if harmless != topic.configs {
+                deleting.push((topic, Vec::from_iter(partition_ids(local)), harmless));
+            }
+        }
+        drop(image);
+        if deleting.is_empty() {
             return;
         }
-        let (status, image) = (steps::status(self.host, self.name).await, self.host.image());
+        let status = steps::status(self.host, self.name).await;
         let is_verified =
             |id| PartitionStatus::find(&status, id).is_some_and(|it| it.verified_epoch.is_some());
-        for Surveyed { source, configs, .. } in topics {
-            if !image.topic(&source.name).is_some_and(|local| partition_ids(local).all(is_verified)) {
-                configs.retain(|change| !deletes(&source.name, change));
+        for (topic, partitions, harmless) in deleting {
+            if !partitions.into_iter().all(is_verified) {
+                topic.configs = harmless;
             }
         }
     }
