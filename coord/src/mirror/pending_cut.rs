@@ -31,6 +31,10 @@ pub enum Reach {
     Outdated,
     #[error("a copy lacks records that were removed during a drill, or given up by a repair")]
     Trimmed,
+    #[error(
+        "a copy is damaged. If it is not repaired, run 'brokerctl log repair', and then 'brokerctl mirror resync'"
+    )]
+    Damaged,
 }
 
 impl PendingCut {
@@ -101,8 +105,8 @@ impl PendingCut {
                 return Reach::Outdated;
             }
             // A promotion must lose nothing, whereas a failover takes what there is.
-            if status.is_trimmed && self.copied_before.is_none() {
-                return Reach::Trimmed;
+            if (status.is_trimmed || status.is_damaged) && self.copied_before.is_none() {
+                return if status.is_damaged { Reach::Damaged } else { Reach::Trimmed };
             }
         }
         if lag == 0 { Reach::Complete } else { Reach::Behind(lag) }
@@ -174,6 +178,7 @@ mod tests {
             verified_epoch: Some(LeaderEpoch(verified_epoch)),
             gap_end: Offset(gap_end),
             is_trimmed: false,
+            is_damaged: false,
             problem: None,
         }]
     }

@@ -16,11 +16,13 @@ pub struct PartitionStatus {
     pub verified_epoch: Option<LeaderEpoch>,
     /// From here on, the source had neither compacted nor deleted a record before it was copied.
     pub gap_end: Offset,
-    /// Whether the source still has records that were deleted here during a drill.
+    /// Whether the source still has records that were deleted here during a drill, or given up by a repair.
     pub is_trimmed: bool,
+    /// Whether the leader's segments or chunks have damage that is not repaired yet.
+    pub is_damaged: bool,
     pub problem: Option<Problem>,
 }
-wire_struct!(PartitionStatus: id, log_start_offset, high_watermark, source_end, verified_epoch, gap_end, is_trimmed, problem);
+wire_struct!(PartitionStatus: id, log_start_offset, high_watermark, source_end, verified_epoch, gap_end, is_trimmed, is_damaged, problem);
 
 impl PartitionStatus {
     /// Searches a list that is ordered by id.

@@ -1,8 +1,8 @@
-//! Tells a mirror of the losses that `log repair` accepts in a copy, whose source may still have the records.
+//! Tells a mirror of the losses that `log repair` accepts, because the other cluster may still have the records.
+//! That includes a writable topic, which a failback makes a copy again.
 
 use std::rc::Rc;
 
-use coord::config::ROLE_COPY;
 use coord::metadata::mirror::{LeaderEvent, LeaderReport};
 use protocol::ErrorCode;
 use storage::TopicIdPartition;
@@ -12,17 +12,14 @@ use crate::repair::LossRequest;
 
 type LossError = (ErrorCode, String);
 
-/// Runs `accept`, which gives up records or only validates that. For a copy, the metadata has the loss first.
+/// Runs `accept`, which gives up records or only validates that. For a mirrored topic, the metadata has the loss first.
 pub async fn accept_loss<H: MirrorHost>(
     host: &Rc<H>,
     loss: LossRequest,
     accept: impl AsyncFn(LossRequest) -> Result<(), LossError>,
 ) -> Result<(), LossError> {
-    let is_copy = host
-        .image()
-        .topic_by_id(loss.id.topic_id)
-        .is_some_and(|topic| topic.mirror_role() == Some(ROLE_COPY));
-    let Some(log) = host.store().partition(&loss.id).filter(|_| is_copy && !loss.validate_only) else {
+    let is_mirrored = host.image().mirrors().of_topic(loss.id.topic_id).is_some();
+    let Some(log) = host.store().partition(&loss.id).filter(|_| is_mirrored && !loss.validate_only) else {
         return accept(loss).await;
     };
     accept(LossRequest { validate_only: true, ..loss }).await?;

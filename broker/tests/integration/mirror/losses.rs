@@ -7,24 +7,45 @@ use crate::harness::brokerctl::{numbers, replicas};
 use crate::harness::cluster::RunningCluster;
 use crate::tiering::corrupt;
 
-#[test]
-fn records_that_a_repair_gives_up_are_copied_again_before_a_promotion() {
+/// A source, and a target whose copy of the record `precious` is known to be corrupt.
+fn pair_with_damaged_copy() -> (Site, Site) {
     let (source, mut target) = mirrored_pair();
-    for record in ["precious\n", "last\n"] {
-        brokerctl(&source, "produce t", record);
-    }
+    brokerctl(&source, "produce t", "precious\n");
+    // A failback compares only the end of the logs.
+    brokerctl(&source, "produce t", &numbers(5..=600));
     await_copied(&target, &source, "t");
     assert_eq!(target.broker.take().expect("running").terminate(), Some(0));
     corrupt("precious", &target.data_dir().join("topics/t-0/00000000000000000000.log"));
     target.restart();
     error_of(&target, "log verify t");
-    wait_until(|| try_brokerctl(&target, "log repair t --execute", "").is_ok());
+    (source, target)
+}
 
+fn give_up_records(broker: &RunningBroker) {
+    wait_until(|| try_brokerctl(broker, "log repair t --execute", "").is_ok());
+}
+
+#[test]
+fn a_promotion_waits_until_a_damaged_copy_is_repaired_and_copied_again() {
+    let (source, target) = pair_with_damaged_copy();
+    run(&target, "mirror promote dr --no-wait");
+    assert_has(&await_problem(&target, "notice"), &["a copy is damaged", "'brokerctl log repair'"]);
+    give_up_records(&target);
     assert_has(&await_unhealthy(&target, "trimmed"), &["'brokerctl mirror resync dr'"]);
+    assert!(!is_read_only(&source, "t"));
+    run(&target, "mirror resync dr --no-wait");
+    await_state(&target, "stopped");
+    assert_eq!(run(&target, "consume t"), format!("{}precious\n{}probe\n", numbers(1..=3), numbers(5..=600)));
+}
+
+#[test]
+fn records_that_a_repair_gives_up_during_a_drill_prevent_a_promotion() {
+    let (_source, target) = pair_with_damaged_copy();
+    run(&target, "mirror failover dr --keep-source --wait 45");
+    give_up_records(&target);
+    run(&target, "mirror failback dr --wait 45");
+    await_unhealthy(&target, "trimmed");
     assert_has(&error_of(&target, "mirror promote dr"), &["would lose records of t"]);
-    run(&target, "mirror resync dr --wait 45");
-    run(&target, "mirror promote dr --wait 45");
-    assert_eq!(run(&target, "consume t"), numbers(1..=3) + "precious\nlast\n");
 }
 
 #[test]

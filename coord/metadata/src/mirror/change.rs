@@ -148,10 +148,11 @@ impl Mirrors {
     pub(crate) fn on_unclean_election(&mut self, id: TopicIdPartition) {
         let is_affected = |mirror: &&mut Arc<Mirror>| {
             let state = mirror.partition(id).map(|partition| &partition.state);
-            mirror.status.phase.has_copies() && !matches!(state, None | Some(PartitionState::Truncating(_)))
+            !matches!(state, None | Some(PartitionState::Truncating(_)))
         };
         if let Some(mirror) = self.0.values_mut().find(is_affected).map(Arc::make_mut) {
-            mirror.cut = None;
+            // A switch in progress needs its cut, and checks the logs itself.
+            mirror.cut.take_if(|_| mirror.status.phase.has_copies());
             mirror.partition_mut(id).into_iter().for_each(MirrorPartition::forget_progress);
         }
     }

@@ -202,6 +202,7 @@ impl Partition {
             verified_epoch: self.route.get().filter(|_| is_verified).map(|(_, epoch)| epoch),
             gap_end: self.gap_end.get().unwrap_or(offsets.log_end_offset),
             is_trimmed,
+            is_damaged: log.is_damaged() || !crate::remote::missing_offsets(host, &log).is_empty(),
             problem: self.problem.borrow().clone().or(missed).or(kept),
         })
     }

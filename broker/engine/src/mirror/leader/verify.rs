@@ -224,9 +224,7 @@ pub(super) async fn confirm<H: MirrorHost>(
         (local, _) => !is_compacted && local.is_some_and(|local| local.record_count() > 0),
     };
     match is_different {
-        true => {
-            Err(Failure::diverged(format!("the source has lost or replaced the record at offset {offset}")))
-        }
+        true => Err(Failure::diverged(format!("the source and the copy differ at offset {offset}"))),
         false => Ok(Confirmation::Confirmed),
     }
 }

@@ -45,12 +45,12 @@ pub fn report_mirrors(
             (LeaderEvent::Saved(saved), PartitionState::Resyncing(_)) => {
                 truncation::on_saved(&image, mirror, report.id, *saved)
             }
-            (LeaderEvent::LostTail, _) if mirror.status.phase.has_copies() => {
+            (LeaderEvent::LostTail, _) => {
                 let mut next = partition.clone();
                 next.forget_progress();
-                [MirrorChange::Cut(None), MirrorChange::Partition(report.id, next)]
-                    .map(|change| change.record(&mirror.name))
-                    .into()
+                let cut = mirror.status.phase.has_copies().then_some(MirrorChange::Cut(None));
+                let changes = cut.into_iter().chain([MirrorChange::Partition(report.id, next)]);
+                changes.map(|change| change.record(&mirror.name)).collect()
             }
             _ => change_state(mirror, partition, report).into_iter().collect(),
         };
