@@ -5,7 +5,7 @@ use super::commands::{assert_has, mirrored_pair};
 use super::*;
 use crate::harness::brokerctl::{numbers, replicas};
 use crate::harness::cluster::RunningCluster;
-use crate::tiering::corrupt;
+use crate::tiering::{corrupt, partition};
 
 /// A source, and a target whose copy of the record `precious` is known to be corrupt.
 fn pair_with_damaged_copy() -> (Site, Site) {
@@ -93,4 +93,31 @@ fn a_missed_tombstone_is_noticed_if_its_retention_was_lowered_during_an_outage()
     run(&target, "mirror resync dr --wait 45");
     await_copied(&target, &source, "t");
     assert!(!run(&target, "consume t").contains("secret"));
+}
+
+/// Replicas compact independently, so the new leader may lack the tombstone of a value that the old one had.
+#[test]
+fn the_first_copy_of_a_compacted_log_does_not_continue_from_another_replica() {
+    let settings = ["offsets_topic_num_partitions=2", "low_space_bytes=1MiB", "log_cleaner_backoff_ms=50"];
+    let (mut source, target) = (RunningCluster::start(3, &settings), Site::start(&[]));
+    let configs = "--config cleanup.policy=compact --config max.compaction.lag.ms=1";
+    run(source.node(1), &format!("topic create t --replication-factor 3 {configs}"));
+    for key in 0..40 {
+        brokerctl(
+            source.node(1),
+            "produce t -K :",
+            &format!("hot:superseded\n{key}:{}\n", "v".repeat(50_000)),
+        );
+    }
+    brokerctl(source.node(1), "produce t -K :", "hot:latest\n");
+    wait_until(|| !run(source.node(1), "consume t").contains("superseded"));
+    let leader = partition(source.node(1), "t")["leader"].as_u64().expect("an id") as usize;
+    create(&target, source.node(leader % 3 + 1), "--max-rate 20000");
+    await_mirror(&target, |mirror| mirror["topics"][0]["partitions"][0]["end_offset"].as_i64() > Some(0));
+
+    assert_eq!(source.terminate(leader), Some(0));
+    assert_has(&await_unhealthy(&target, "diverged"), &["missed tombstones"]);
+    run(&target, "mirror update dr --max-rate 0");
+    run(&target, "mirror resync dr --wait 45");
+    await_copied(&target, source.node(leader % 3 + 1), "t");
 }

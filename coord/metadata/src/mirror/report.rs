@@ -44,11 +44,11 @@ pub enum LeaderEvent {
     Resynced,
     /// Copying or Diverged → Stopped, once the markers are committed.
     Stopped(Fork),
-    /// See [`MirrorPartition::caught_up_ms`](super::MirrorPartition::caught_up_ms).
-    CaughtUp(i64),
+    /// See [`MirrorPartition::caught_up_ms`](super::MirrorPartition::caught_up_ms), and `first_source`.
+    CaughtUp(i64, Option<i32>),
     /// An operator gives up these records.
     LostRecords(Range<Offset>),
     /// An operator accepts that the log may have lost its end.
     LostTail,
 }
-wire_enum!(LeaderEvent: 0 SourceEpoch(epoch), 1 Diverged(reason), 2 HasSuffix, 3 Saved(truncation), 4 Resynced, 5 Stopped(fork), 6 CaughtUp(time_ms), 7 LostRecords(offsets), 8 LostTail);
+wire_enum!(LeaderEvent: 0 SourceEpoch(epoch), 1 Diverged(reason), 2 HasSuffix, 3 Saved(truncation), 4 Resynced, 5 Stopped(fork), 6 CaughtUp(time_ms, first_source), 7 LostRecords(offsets), 8 LostTail);

@@ -111,6 +111,10 @@ pub struct MirrorPartition {
     pub source_epochs: Vec<SourceEpoch>,
     /// For a compacted topic: a wall-clock time up to which the source's records are copied.
     pub caught_up_ms: Option<i64>,
+    /// Until the log has caught up once: the source broker that it is copied from. `caught_up_ms` is then the start
+    /// of that copy, and holds only for that replica. Another may have removed a tombstone long ago, and this one
+    /// not even the value.
+    pub first_source: Option<i32>,
     /// The offset from which a resync has replaced records, until no group offset exceeds it.
     pub replaced_from: Option<Offset>,
     /// Whether the log was writable while the source stayed in use, as in a drill. The source may then have
@@ -123,7 +127,7 @@ pub struct MirrorPartition {
     /// copied again.
     pub lost: Option<Range<Offset>>,
 }
-wire_struct!(MirrorPartition: state, source_epochs, caught_up_ms, replaced_from, may_be_trimmed, kept_below, lost);
+wire_struct!(MirrorPartition: state, source_epochs, caught_up_ms, first_source, replaced_from, may_be_trimmed, kept_below, lost);
 
 /// A leader epoch of the source, and the first offset that was copied from it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -168,7 +172,7 @@ pub enum Divergence {
     Records(String),
     /// Only copying the whole log again repairs this. The value is `delete.retention.ms`.
     #[error(
-        "the copy may have missed tombstones: it was behind for longer than delete.retention.ms ({0}), or has lost its latest records"
+        "the copy may have missed tombstones: it was behind for longer than delete.retention.ms ({0}), has lost its latest records, or the source's leader changed before it had caught up"
     )]
     MissedTombstones(i64),
 }

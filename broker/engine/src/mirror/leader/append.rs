@@ -127,6 +127,12 @@ impl<H: MirrorHost> Fetcher<H> {
         if is_first || partition.caught_up_ms.get().is_none() {
             partition.caught_up_ms.set(Some(self.host.wall_clock_ms().0));
         }
+        if is_first {
+            partition.first_source.set(Some(self.leader));
+        } else if partition.first_source.get().is_some_and(|broker| broker != self.leader) {
+            partition.caught_up_ms.set(Some(0));
+            partition.first_source.set(None);
+        }
         Ok(Some(is_first))
     }
 
@@ -190,7 +196,7 @@ impl<H: MirrorHost> Fetcher<H> {
                 && log.log().config().cleanup_compact
                 && let Some(time_ms) = partition.caught_up_ms.get()
             {
-                return Ok(Pause::Report(LeaderEvent::CaughtUp(time_ms)));
+                return Ok(Pause::Report(LeaderEvent::CaughtUp(time_ms, partition.first_source.get())));
             }
             if is_thinned || gap_end > end {
                 partition.gap_end.set(Some(if is_thinned { next } else { gap_end }));

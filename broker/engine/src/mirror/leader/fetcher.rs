@@ -358,6 +358,7 @@ impl<H: MirrorHost> Fetcher<H> {
                 }
                 if let Some((_, seen_ms)) = entry.target.take_if(|(end, _)| *end <= entry.end) {
                     partition.caught_up_ms.set(Some(seen_ms));
+                    partition.first_source.set(None);
                 }
                 entry.target = entry.target.or(partition.source_end.get().map(|end| (end, wall_clock_ms)));
             }

@@ -163,8 +163,8 @@ async fn maintain<H: MirrorHost>(host: Rc<H>, link: Rc<Link>) {
             }
             let interval_ms = intervals_ms.entry(partition.id.topic_id);
             let interval_ms = *interval_ms.or_insert_with(|| checkpoint_interval_ms(&*host, partition));
-            if let Some(time_ms) = interval_ms.and_then(|ms| due_checkpoint(&*host, partition, ms)) {
-                reports::send_if_idle(&*host, partition, LeaderEvent::CaughtUp(time_ms));
+            if let Some(event) = interval_ms.and_then(|ms| due_checkpoint(&*host, partition, ms)) {
+                reports::send_if_idle(&*host, partition, event);
             }
             if due_log_start(&*host, partition).is_some() {
                 deletions.push(advance_log_start(&host, Rc::clone(partition)));
@@ -181,11 +181,14 @@ fn checkpoint_interval_ms(host: &impl MirrorHost, partition: &Partition) -> Opti
     config.cleanup_compact.then_some(interval_ms)
 }
 
-/// The time to store as `caught_up_ms`, so that a later leader knows how long a compacted copy has been behind.
-fn due_checkpoint(host: &impl MirrorHost, partition: &Partition, interval_ms: i64) -> Option<i64> {
-    let time_ms = partition.caught_up_ms.get()?;
-    let stored_ms = partition.state(&host.image())?.1.caught_up_ms;
-    stored_ms.is_none_or(|stored_ms| time_ms - stored_ms > interval_ms).then_some(time_ms)
+/// The progress to store, so that a later leader knows how long a compacted copy has been behind.
+fn due_checkpoint(host: &impl MirrorHost, partition: &Partition, interval_ms: i64) -> Option<LeaderEvent> {
+    let (time_ms, first_source, image) =
+        (partition.caught_up_ms.get()?, partition.first_source.get(), host.image());
+    let (_, stored) = partition.state(&image)?;
+    let is_due = stored.caught_up_ms.is_none_or(|stored_ms| time_ms - stored_ms > interval_ms)
+        || stored.first_source.is_some() && stored.first_source != first_source;
+    is_due.then_some(LeaderEvent::CaughtUp(time_ms, first_source))
 }
 
 /// The offset to which the log start should advance. A consistent failover needs the records of the cut.

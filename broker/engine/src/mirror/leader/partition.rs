@@ -52,6 +52,8 @@ pub(super) struct Partition {
     pub contact_ms: Cell<Option<MonotonicMs>>,
     /// The wall-clock time up to which the source's records are known to be copied.
     pub caught_up_ms: Cell<Option<i64>>,
+    /// See [`MirrorPartition::first_source`].
+    pub first_source: Cell<Option<i32>>,
     /// When a gap of compaction was recently copied with the largest lag, and that lag in milliseconds.
     pub gap_lag: Cell<Option<(MonotonicMs, i64)>>,
     /// When the source was last found to have deleted records that were not copied.
@@ -81,6 +83,7 @@ impl Partition {
             gap_end: Cell::default(),
             contact_ms: Cell::default(),
             caught_up_ms: Cell::default(),
+            first_source: Cell::default(),
             gap_lag: Cell::default(),
             missed_ms: Cell::default(),
             divergence: RefCell::default(),

@@ -130,6 +130,7 @@ fn prepare(host: &impl MirrorHost, entry: &mut Entry) -> Result<Option<LeaderEpo
     }
     if partition.caught_up_ms.get().is_none() {
         partition.caught_up_ms.set(state.caught_up_ms.or(log.log().last_append_ms()));
+        partition.first_source.set(state.first_source);
     }
     Ok(state.source_epoch_at(Offset(entry.end.0 - 1)).filter(|epoch| epoch.0 >= 0))
 }

@@ -320,6 +320,7 @@ fn resyncing_partitions(
         Ok(MirrorPartition {
             // A drill does not make a copy more recent.
             caught_up_ms: before_drill.and_then(|partition| partition.caught_up_ms),
+            first_source: before_drill.and_then(|partition| partition.first_source),
             may_be_trimmed: drilled.is_some(),
             kept_below,
             ..PartitionState::Resyncing(Resync::ToSource(link.fork_offsets.get(index).copied().flatten()))

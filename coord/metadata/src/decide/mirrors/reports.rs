@@ -72,7 +72,9 @@ fn change_state(mirror: &Mirror, current: &MirrorPartition, report: LeaderReport
             epochs.push(entry);
             epochs.drain(..epochs.len().saturating_sub(SOURCE_EPOCHS_MAX));
         }
-        (LeaderEvent::CaughtUp(time_ms), PartitionState::Copying) => next.caught_up_ms = Some(time_ms),
+        (LeaderEvent::CaughtUp(time_ms, first_source), PartitionState::Copying) => {
+            (next.caught_up_ms, next.first_source) = (Some(time_ms), first_source)
+        }
         (LeaderEvent::LostRecords(lost), _) => {
             let earlier = next.lost.unwrap_or(lost.clone());
             next.lost = Some(lost.start.min(earlier.start)..lost.end.max(earlier.end));

@@ -166,6 +166,7 @@ pub(super) fn on_saved(
         state: PartitionState::Truncating(truncation),
         source_epochs: Vec::new(),
         caught_up_ms: times.into_iter().flatten().min().filter(|_| !truncation.restarts),
+        first_source: partition.first_source.filter(|_| !truncation.restarts),
         replaced_from: partition.replaced_from.into_iter().chain(truncation.replaced_from).min(),
         may_be_trimmed: partition.may_be_trimmed && !truncation.restarts,
         kept_below: if truncation.restarts { Offset::ZERO } else { partition.kept_below },
