@@ -1,6 +1,7 @@
 """A broker mirrors Apache Kafka through a restore of Kafka, a recreated topic and a promotion under load.
 
 The mirror `move` copies the workload's topics. The mirrors `live`, `paused` and `abandoned` each copy one small topic of their name, which loses records.
+`large` loses a batch that this broker would not accept from a producer.
 """
 
 import json
@@ -30,6 +31,7 @@ from mirror_kafka_clients import (
     delete_topic,
     group_offsets,
     produce,
+    produce_batch,
     read,
 )
 from mirror_kafka_source import Kafka
@@ -38,6 +40,13 @@ from patience import wait_until
 WAIT = ("--wait", str(TIMEOUT_SECONDS))
 RESYNCED_MIRRORS = ("live", "paused")
 SMALL_MIRRORS = (*RESYNCED_MIRRORS, "abandoned", "early")
+# One batch of 140 MiB.
+LARGE_VALUE, LARGE_COUNT = bytes(512 << 10), 280
+CORES = sorted(os.sched_getaffinity(0))[:2]
+
+
+def memory(mib_per_shard: int) -> str:
+    return f"--memory={mib_per_shard * len(CORES)}MiB"
 
 
 def numbered(prefix: str, count: int) -> list[bytes]:
@@ -58,7 +67,7 @@ class Scenario:
     def __init__(self) -> None:
         self.report = Report("mirror-kafka")
         settings = [f"mirror_config_dir={os.environ['SECURITY_FOLDER']}", "low_space_bytes=1MiB", "zookeeper_listen=off", "group_initial_rebalance_delay_ms=0"]
-        self.broker = Broker(*(f"--set={setting}" for setting in settings))
+        self.broker = Broker(*(f"--set={setting}" for setting in settings), f"--cores={','.join(map(str, CORES))}", memory(384))
         self.kafka = Kafka()
         self.workload = Workload()
         self.members = [Member(group) for group in GROUPS]
@@ -75,6 +84,10 @@ class Scenario:
 
     def describe(self, mirror: str) -> Any:
         return json.loads(self.brokerctl("--json", "mirror", "describe", mirror))
+
+    def end_offset(self, mirror: str) -> Any:
+        """The end of the mirror's only copy; None while it is unknown."""
+        return next((partition.get("end_offset") for topic in self.describe(mirror)["topics"] for partition in topic["partitions"]), None)
 
     def await_mirror(self, mirror: str, what: str, condition: Callable[[], bool]) -> None:
         wait_until(lambda: f"{what}\n{self.brokerctl('mirror', 'describe', mirror, '--verbose')}", condition, TIMEOUT_SECONDS, pause=0.2)
@@ -120,6 +133,7 @@ class Scenario:
         for topic in SMALL_MIRRORS:
             create_topic(self.kafka.bootstrap, topic)
             produce(self.kafka.bootstrap, topic, numbered("kept", 3))
+        create_topic(self.kafka.bootstrap, "large")
 
     def wrong_password(self) -> None:
         done = self.attempt("mirror", "create", "move", "--from", self.kafka.secured, "--client-config", "wrong-password.properties")
@@ -133,7 +147,7 @@ class Scenario:
         self.write_rounds(5)
         load = Loop(self.workload.write_round)
         wait_until("Kafka compacts each partition", self.is_compacted, TIMEOUT_SECONDS, pause=0.5)
-        for mirror, pattern in {"move": "app-*", **{name: name for name in SMALL_MIRRORS}}.items():
+        for mirror, pattern in {"move": "app-*", "large": "large", **{name: name for name in SMALL_MIRRORS}}.items():
             self.brokerctl("mirror", "create", mirror, "--from", self.kafka.secured, "--client-config", "admin.properties", "--topic", pattern)
         for name in SMALL_MIRRORS:
             self.await_copied(name, name)
@@ -154,6 +168,8 @@ class Scenario:
         for name in SMALL_MIRRORS:
             produce(source, name, numbered("lost", 4))
             self.await_copied(name, name)
+        produce_batch(source, "large", [LARGE_VALUE] * LARGE_COUNT)
+        self.await_mirror("large", "the batch is copied", lambda: self.end_offset("large") == LARGE_COUNT)
         self.await_healthy()
         before = {name: read(target, name) for name in SMALL_MIRRORS}
         self.brokerctl("mirror", "pause", "paused")
@@ -180,8 +196,22 @@ class Scenario:
             ]
             self.report.check(saved == before[name][3:], f"{name}.diverged has exactly the lost records, with their offsets: {values(saved)}")
         self.report.check("retries its resync" not in self.broker.last_words(1000), "no resync reports a failed attempt")
+        self.save_large_batch()
         # `move` has lost nothing, so this also shows that the restarts have not made it diverge.
         self.await_healthy()
+
+    def save_large_batch(self) -> None:
+        self.await_problem("large", "diverged")
+        self.brokerctl("mirror", "resync", "large", "--no-wait")
+        message = self.await_problem("large", "diverged", "decompresses to more than")
+        is_kept = self.end_offset("large") == LARGE_COUNT
+        self.report.check(is_kept and "raise the setting memory" in message, f"a resync keeps a batch that exceeds its memory: {message}")
+        self.broker.stop()
+        self.broker.command[-1] = memory(1024)
+        self.broker.start()
+        self.await_mirror("large", "the resync completes", lambda: self.end_offset("large") == 0)
+        saved = values(read(self.broker.bootstrap, "large.diverged"))
+        self.report.check(saved == [LARGE_VALUE] * LARGE_COUNT, f"with more memory, it saves {len(saved)} records")
 
     def fail_over_diverged(self) -> None:
         """Kafka's log stays shorter than the copy, but has a record that the copy lacks. `early` has failed over before the loss."""

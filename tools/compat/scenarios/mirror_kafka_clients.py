@@ -63,6 +63,17 @@ def produce(bootstrap: str, topic: str, values: Iterable[bytes]) -> None:
             raise KafkaException(errors[-1])
 
 
+def produce_batch(bootstrap: str, topic: str, values: list[bytes]) -> None:
+    """Writes all values to partition 0 in one compressed batch."""
+    size = 2 * sum(map(len, values))
+    settings = {"compression.type": "zstd", "batch.size": size, "message.max.bytes": size, "batch.num.messages": len(values), "linger.ms": TIMEOUT_SECONDS * 1000}
+    producer = client(Producer, bootstrap, settings)
+    producer.list_topics(topic, TIMEOUT_SECONDS)
+    for value in values:
+        producer.produce(topic, value, partition=0)
+    producer.flush(TIMEOUT_SECONDS)
+
+
 def read(bootstrap: str, topic: str, isolation: str = "read_committed") -> list[Record]:
     """All records that are visible at this isolation level, by partition and offset."""
     settings = {"group.id": "reader", "isolation.level": isolation, "enable.auto.commit": False, "enable.partition.eof": True, "check.crcs": True,
