@@ -4,7 +4,7 @@
 use crate::{harness::*, keyed::*};
 use std::rc::Rc;
 use storage::{
-    LogConfig, Offset,
+    LogConfig, Offset, PartitionLog,
     disk::{SimDisk, sim::Survival},
 };
 
@@ -41,6 +41,16 @@ fn check_and_clean(
     check_and_clean_run(open_compacted(disk, compacted()), disk, model, offsets, now_ms, context);
 }
 
+/// A mirror may adopt the log later, and truncate it wherever compaction has not relied on later records.
+fn check_truncation_points(log: &PartitionLog<SimDisk>, model: &KeyedModel, found: &[Row], context: &str) {
+    log.set_rollback_offset(Some(Offset::ZERO));
+    for end in (0..model.end()).filter(|end| !log.may_be_compacted_beyond(Offset(*end))) {
+        let below = |rows: &[Row]| Vec::from_iter(rows.iter().filter(|row| row.offset < end).cloned());
+        assert_eq!(fold(&below(found)), fold(&below(&model.rows)), "{context}: truncated at {end}");
+    }
+    log.set_rollback_offset(None);
+}
+
 fn check_and_clean_run(
     mut run: Run,
     disk: &SimDisk,
@@ -54,6 +64,7 @@ fn check_and_clean_run(
     assert_eq!(log.offsets(), offsets, "{context}");
     let found = run.rows(&log);
     model.check(&found, context);
+    check_truncation_points(&log, model, &found, context);
     let sequences = log.producers().iter().map(|p| (p.producer_id.0, p.last_sequence + 1)).collect();
     assert_eq!(model.sequences, sequences, "{context}");
     let mut clean_end = None;

@@ -317,10 +317,8 @@ impl<D: Disk, H: CleanerHost> Pass<'_, D, H> {
         let mut stats = CleanStats::default();
         let dirty = &segments[dirty.min(segments.len())..];
         let (map, map_end) = self.build_offset_map(&range, dirty, &aborted_ranges, &mut stats).await?;
-        if self.log.state.borrow().rollback.is_some() {
-            // Even if the pass is interrupted, a mirror must know which records it may have relied on.
-            self.log.state.borrow_mut().allow_gaps_below(map_end);
-        }
+        // Even if the pass is interrupted, a later failback must know which records it may have relied on.
+        self.log.state.borrow_mut().allow_gaps_below(map_end);
         let mut report = CleanReport {
             partition: self.log.id,
             topic: self.log.topic.clone(),
