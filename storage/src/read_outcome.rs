@@ -1,6 +1,9 @@
 //! The result of a read, from a log or from its chunks.
 
+use std::ops::Range;
+
 use bytes::Bytes;
+use protocol::records::iter_batches;
 use protocol::wire::Few;
 
 use crate::types::Offset;
@@ -18,6 +21,18 @@ pub struct ReadOutcome {
 }
 
 impl ReadOutcome {
+    /// The first offsets that a read at `from` has skipped, and the bytes before them.
+    pub(crate) fn first_gap(&self, from: Offset) -> Option<(usize, Range<Offset>)> {
+        let (mut bytes, mut end) = (0, from);
+        for batch in self.slices.iter().flat_map(|slice| iter_batches(slice).map_while(Result::ok)) {
+            if batch.base_offset() > end.0 {
+                return Some((bytes, end..Offset(batch.base_offset())));
+            }
+            (bytes, end) = (bytes + batch.size(), Offset(batch.next_offset()));
+        }
+        (end < self.next_offset).then_some((bytes, end..self.next_offset))
+    }
+
     /// Keeps the first `bytes`, whose batches end at `next_offset`.
     pub(crate) fn truncate(&mut self, bytes: usize, next_offset: Offset) {
         let mut remaining = bytes;

@@ -6,7 +6,8 @@ use futures::FutureExt;
 use protocol::records::{BatchBuilder, BatchOptions, iter_batches};
 use std::{cell::Cell, ops::Range, path::PathBuf, rc::Rc};
 use storage::{
-    Offset, PartitionLog, PartitionSpec, ReadError, StoreConfig, WallClockMs,
+    LogConfig, Offset, PartitionLog, PartitionSpec, ReadError, StoreConfig, WallClockMs,
+    config::TieringConfig,
     data_dir::FormatVersion,
     disk::{
         BLOCK, Disk, DiskFile, OpenMode, SimDisk,
@@ -163,6 +164,31 @@ fn missing_or_truncated_files_are_detected_at_startup_and_repaired() {
         .filter(|path| path.starts_with("/data/topics"))
         .for_each(|path| remove(&intact, path));
     assert_repairs_fully(&intact, &peer, "all files");
+}
+
+#[test]
+fn a_gap_that_a_repair_leaves_below_the_local_start_of_a_tiered_log_is_not_replicated() {
+    let (disk, peer) = stopped_store();
+    let size = peer.content.len() / BATCHES as usize;
+    disk.corrupt(&segments(&disk)[0], 2 * size as u64 + 70, 1);
+    let (mut run, log) = open(&disk);
+    log.advance_log_start(Offset(5)).unwrap();
+    scrub(&mut run, &log);
+    run.pool.run_until(run.store.repair(&log, &peer)).unwrap();
+    let tiering = TieringConfig {
+        local_retention_ms: -1,
+        local_retention_bytes: -1,
+        copy_lag_ms: -1,
+        copy_lag_bytes: -1,
+        is_copy_disabled: false,
+    };
+    let tiered = LogConfig { tiering: Some(tiering), ..small_log_config() };
+    run.store.update_config(assigned()[0].topic_id, &Rc::new(tiered));
+
+    let mut read = |from| run.pool.run_until(log.read_for_replica(Offset(from), Offset(7), 1 << 20, true));
+    assert_eq!(read(0).unwrap().next_offset, Offset(2));
+    assert!(matches!(read(2), Err(ReadError::OffsetOutOfRange { log_start_offset: Offset(3), .. })));
+    assert_eq!(read(3).unwrap().slices.concat(), peer.content[3 * size..7 * size]);
 }
 
 #[test]

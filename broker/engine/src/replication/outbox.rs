@@ -468,8 +468,15 @@ impl Outbox {
             Ok(read) => read,
             Err(error) => {
                 hosted.replica.borrow_mut().on_send_failed(self.follower);
-                if let ReadError::OffsetOutOfRange { .. } = error {
-                    // Retention deleted the records. The retry starts at the new log start offset.
+                if let ReadError::OffsetOutOfRange { log_start_offset, .. } = error {
+                    // Retention deleted the records, or a repair omitted them. The retry starts after them.
+                    let mut replica = hosted.replica.borrow_mut();
+                    if replica.leader_epoch() == append.leader_epoch
+                        && !hosted.is_busy.get()
+                        && log_start_offset > replica.log().start()
+                    {
+                        replica.on_log_start_advanced(log_start_offset);
+                    }
                     return NextAction::Delayed(RETENTION_BACKOFF_MS);
                 }
                 broker_log::warn!(partition = %hosted.id, offset = from.0, %error, "cannot read the records that a follower needs");

@@ -188,8 +188,11 @@ impl<D: Disk> PartitionLog<D> {
     /// [`first_batch_offset`](Self::first_batch_offset) on. A replica needs the whole batch or segment that
     /// contains the log start offset.
     ///
+    /// In a tiered log, the read never crosses a gap below the local log start. A repair omits those records,
+    /// but the bucket has them, and a replica with the gap would hide them from consumers.
+    ///
     /// # Errors
-    /// As [`read`](Self::read).
+    /// As [`read`](Self::read). At such a gap, the error has the offset at which the replica can start.
     pub async fn read_for_replica(
         &self,
         from: Offset,
@@ -197,7 +200,21 @@ impl<D: Disk> PartitionLog<D> {
         max_bytes: usize,
         at_least_one: bool,
     ) -> Result<ReadOutcome, ReadError> {
-        self.read_with(ReadParams { from, upper_bound, max_bytes, at_least_one, is_for_replica: true }).await
+        let params = ReadParams { from, upper_bound, max_bytes, at_least_one, is_for_replica: true };
+        let mut read = self.read_with(params).await?;
+        let state = self.inner.state.borrow();
+        let gap = (state.config.tiering.is_some() && from < state.log_start.min(state.gaps_below))
+            .then(|| read.first_gap(from))
+            .flatten();
+        match gap.filter(|(_, gap)| gap.start < state.log_start) {
+            None => {}
+            Some((0, gap)) => {
+                let (log_start_offset, log_end_offset) = (gap.end.min(state.log_start), state.log_end);
+                return Err(ReadError::OffsetOutOfRange { offset: from, log_start_offset, log_end_offset });
+            }
+            Some((bytes, gap)) => read.truncate(bytes, gap.start),
+        }
+        Ok(read)
     }
 
     async fn read_with(&self, mut params: ReadParams) -> Result<ReadOutcome, ReadError> {
