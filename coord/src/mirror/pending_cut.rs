@@ -29,10 +29,10 @@ pub enum Reach {
     NotCopying,
     #[error("the source has replaced, compacted or deleted records before they were copied")]
     Outdated,
-    #[error("a copy lacks records that were removed during a drill, or given up by a repair")]
+    #[error("a copy lacks records that were removed during a drill, or by a repair or rebuild")]
     Trimmed,
     #[error(
-        "a copy is damaged. If it is not repaired, run 'brokerctl log repair', and then 'brokerctl mirror resync'"
+        "a copy is damaged, and 'brokerctl cluster --check' names it. If it is not repaired, run 'brokerctl log repair', and then 'brokerctl mirror resync'"
     )]
     Damaged,
 }

@@ -16,7 +16,7 @@ pub struct PartitionStatus {
     pub verified_epoch: Option<LeaderEpoch>,
     /// From here on, the source had neither compacted nor deleted a record before it was copied.
     pub gap_end: Offset,
-    /// Whether the source still has records that were deleted here during a drill, or given up by a repair.
+    /// Whether the source may have records that were removed here during a drill, or by a repair or rebuild.
     pub is_trimmed: bool,
     /// Whether the leader's segments or chunks have damage that is not repaired yet.
     pub is_damaged: bool,

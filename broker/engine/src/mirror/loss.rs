@@ -1,5 +1,5 @@
-//! Tells a mirror of the losses that `log repair` accepts, because the other cluster may still have the records.
-//! That includes a writable topic, which a failback makes a copy again.
+//! Tells a mirror of the records that `log repair` gives up or `log rebuild` replaces, because the other cluster
+//! may still have them. That includes a writable topic, which a failback makes a copy again.
 
 use std::rc::Rc;
 
@@ -8,6 +8,8 @@ use protocol::ErrorCode;
 use storage::TopicIdPartition;
 
 use super::{MirrorHost, control};
+use crate::remote::backup::BackupError;
+use crate::remote::repair::{self, RebuildOptions, RebuildPlan};
 use crate::repair::LossRequest;
 
 type LossError = (ErrorCode, String);
@@ -35,6 +37,23 @@ pub async fn accept_loss<H: MirrorHost>(
         report(host, loss.id, LeaderEvent::LostRecords(salvaged)).await?;
     }
     Ok(())
+}
+
+/// Starts or polls a rebuild. Its chunks may hold other records than the source, such as those of a drill.
+pub async fn rebuild<H: MirrorHost>(
+    host: Rc<H>,
+    token: u64,
+    options: RebuildOptions,
+) -> Result<Option<RebuildPlan>, BackupError> {
+    let (shard, id) = (Rc::clone(&host), options.id);
+    let announce = async move |offsets| {
+        if shard.image().mirrors().of_topic(id.topic_id).is_none() {
+            return Ok(());
+        }
+        let reported = report(&shard, id, LeaderEvent::LostRecords(offsets)).await;
+        reported.map_err(|(code, text)| BackupError(code, text))
+    };
+    repair::rebuild(host, token, options, announce).await
 }
 
 async fn report<H: MirrorHost>(

@@ -31,7 +31,7 @@ use std::time::Duration;
 use coord::CoordError;
 use coord::metadata::{DecideContext, Decision, MetadataImage};
 pub use host::MirrorHost;
-pub use loss::accept_loss;
+pub use loss::{accept_loss, rebuild};
 
 /// A decision of the controller. Boxing it saves an instance of `submit` per call.
 type BoxedDecision<R> =

@@ -262,20 +262,22 @@ async fn find_candidates<H: RemoteHost>(
 }
 
 /// Starts or polls the job that fills missing offsets from unlisted chunks. Runs on the shard that owns the
-/// partition.
+/// partition. `announce` is called before offsets are filled, and may prevent that.
 pub async fn rebuild<H: RemoteHost>(
     host: Rc<H>,
     token: u64,
     options: RebuildOptions,
+    announce: impl AsyncFn(Range<Offset>) -> Result<(), BackupError> + 'static,
 ) -> Result<Option<RebuildPlan>, BackupError> {
     let shard = Rc::clone(&host);
-    let job = |_| async move { run_rebuild(&shard, &options).await }.boxed_local();
+    let job = |_| async move { run_rebuild(&shard, &options, announce).await }.boxed_local();
     Ok(host.remote().rebuilds.poll(&*host, token, job).await?.0)
 }
 
 async fn run_rebuild<H: RemoteHost>(
     host: &Rc<H>,
     options: &RebuildOptions,
+    announce: impl AsyncFn(Range<Offset>) -> Result<(), BackupError>,
 ) -> Result<RebuildPlan, BackupError> {
     let writer = leader_writer(&**host, options.id)?;
     let checked = check(host, &writer).await?;
@@ -295,6 +297,7 @@ async fn run_rebuild<H: RemoteHost>(
         });
         let lost = entries.iter().filter(|entry| entry.extent.is_lost()).count();
         if !options.validate_only && lost < entries.len() && (lost == 0 || !is_partly_intact) {
+            announce(hole.clone()).await?;
             edit.fill(&hole, &entries).await?;
         }
     }

@@ -43,7 +43,7 @@ pub enum ProblemKind {
     Notice,
     /// Neither cluster accepts writes, this one is fenced and copies nothing, or a switch cannot open a topic.
     NotWritable,
-    /// A copy lacks records of the source, which were deleted here during a drill, or given up by a repair.
+    /// A copy lacks records of the source, which were removed here during a drill, or by a repair or rebuild.
     Trimmed,
 }
 wire_enum!(ProblemKind: 0 Source, 1 Append, 2 Diverged, 3 TopicSkipped, 4 SourceTopicGone, 5 BothWritable, 6 Sync, 7 Restored, 8 RecordsMissed, 9 Notice, 10 NotWritable, 11 Trimmed);

@@ -145,7 +145,7 @@ impl<H: MirrorHost> Driver<H> {
 
     fn trimmed_problem(&self, topic_id: Uuid) -> Option<Problem> {
         let message = format!(
-            "the source still has records that were removed here during a drill, or given up by a repair; wait until it deletes them too, or copy the log again with 'brokerctl mirror resync {}'",
+            "the source may still have records that were removed here during a drill, or by a repair or rebuild; wait until it deletes them too, or copy the log again with 'brokerctl mirror resync {}'",
             self.name
         );
         Some(Problem::new(ProblemKind::Trimmed, &self.host.image().topic_by_id(topic_id)?.name, message))

@@ -109,9 +109,25 @@ impl<H: MirrorHost> Driver<H> {
                 (Err(_), None) => mirror.problems.clone(),
             };
             self.report(Check::Switch, problems);
+            self.report(Check::Leaders, self.loss_notices(&mirror));
             self.host.sleep(delay).await;
             delay = (delay * 2).min(self.ticks(WATCH_INTERVAL_TICKS_MAX));
         }
+    }
+
+    /// Points to the former source for the copied records that this cluster has lost.
+    fn loss_notices(&self, mirror: &Mirror) -> Vec<Problem> {
+        let image = self.host.image();
+        let notices = mirror.partitions().filter_map(|(id, partition)| {
+            let (lost, fork) = (partition.lost.as_ref()?, partition.fork_offset()?);
+            let message = format!(
+                "A repair or a rebuild removed records of partition {} between offsets {} and {}. The former source may still have them.",
+                id.partition, lost.start, lost.end.0 - 1
+            );
+            let topic = image.topic_by_id(id.topic_id).filter(|_| lost.start < fork)?;
+            Some(Problem::new(ProblemKind::Notice, &topic.name, message))
+        });
+        notices.collect()
     }
 
     async fn settle(&self, mirror: &Mirror) -> Result<Option<String>, SourceError> {

@@ -5,7 +5,8 @@ use std::ops::Range;
 use std::rc::Rc;
 
 use broker_engine::data::host::AppendHost;
-use broker_engine::remote::repair::{RebuildOptions, RebuildPlan, rebuild};
+use broker_engine::mirror::rebuild;
+use broker_engine::remote::repair::{RebuildOptions, RebuildPlan};
 use protocol::messages::rebuild_log::{RebuildLogRequest, RebuildLogResponse, RebuiltRange};
 use storage::Offset;
 

@@ -133,7 +133,7 @@ fn progress(operation: Operation, mirror: &DescribedMirror<'_>, topics: &[&str])
         }
         (Operation::Promote, "promoting") => Progress::Pending(match mirror_lag(&mirror.topics) {
             Some(lag @ 1..) => format!("{} to be copied", count_text(lag as usize, "offset")),
-            _ => "the source's writes and transactions to end".to_owned(),
+            _ => "both clusters to be ready".to_owned(),
         }),
         (Operation::Promote, "resuming" | "mirroring") => Progress::Failed("it was canceled".to_owned()),
         (Operation::Failback | Operation::Resync, "mirroring" | "promoting" | "resuming" | "paused") => {
