@@ -5,7 +5,7 @@ use super::commands::{assert_has, mirrored_pair};
 use super::*;
 use crate::harness::brokerctl::{numbers, replicas};
 use crate::harness::cluster::RunningCluster;
-use crate::tiering::{corrupt, partition};
+use crate::tiering::{Bucket, await_tiered, corrupt, partition};
 
 /// A source, and a target whose copy of the record `precious` is known to be corrupt.
 fn pair_with_damaged_copy() -> (Site, Site) {
@@ -46,6 +46,43 @@ fn records_that_a_repair_gives_up_during_a_drill_prevent_a_promotion() {
     run(&target, "mirror failback dr --wait 45");
     await_unhealthy(&target, "trimmed");
     assert_has(&error_of(&target, "mirror promote dr"), &["would lose records of t"]);
+}
+
+#[test]
+fn a_cluster_that_has_taken_over_points_to_the_source_for_the_records_that_it_gives_up() {
+    let (_source, target) = pair_with_damaged_copy();
+    run(&target, "mirror failover dr --wait 45");
+    give_up_records(&target);
+    assert_has(&await_problem(&target, "notice"), &["offsets 3 and 3", "former source may still have them"]);
+}
+
+#[test]
+fn a_copy_that_is_rebuilt_from_the_chunks_of_a_drill_is_copied_again() {
+    let bucket = Bucket::new();
+    let settings = bucket.settings(&["remote_upload_delay_max_ms=0", "remote_delete_delay_ms=3600000"]);
+    let (source, target) = (Site::start(&[]), Site::start(&settings));
+    run(&source, "topic create t");
+    brokerctl(&source, "produce t", "common\n");
+    create(&target, &source, "");
+    await_copied(&target, &source, "t");
+    run(&target, "mirror failover dr --keep-source --wait 45");
+    run(&target, "topic alter t --set remote.storage.enable=true --set local.retention.ms=0");
+    await_tiered(&target, "t");
+    brokerctl(&target, "produce t", "drill\n");
+    await_tiered(&target, "t");
+    let drilled = bucket.chunks_with("drill").pop().expect("uploaded");
+    let generation = drilled.parent().and_then(Path::file_name).expect("a directory").display();
+    run(&target, "mirror failback dr --wait 45");
+    brokerctl(&source, "produce t", "genuine\n");
+    await_copied(&target, &source, "t");
+    await_tiered(&target, "t");
+    bucket.chunks_with("genuine").iter().for_each(|chunk| fs::remove_file(chunk).expect("removed"));
+    error_of(&target, "log verify t");
+
+    run(&target, &format!("log rebuild t --generation {generation} --execute"));
+    assert_has(&await_unhealthy(&target, "trimmed"), &["rebuild", "'brokerctl mirror resync dr'"]);
+    run(&target, "mirror resync dr --wait 45");
+    wait_until(|| try_brokerctl(&target, "consume t", "").is_ok_and(|text| text == "common\ngenuine\n"));
 }
 
 #[test]
@@ -95,29 +132,86 @@ fn a_missed_tombstone_is_noticed_if_its_retention_was_lowered_during_an_outage()
     assert!(!run(&target, "consume t").contains("secret"));
 }
 
+/// The copy has no cleanup policy until it is confirmed, and must be verified as a compacted log meanwhile.
+#[test]
+fn a_source_that_stops_compacting_during_an_outage_is_verified_as_compacted() {
+    let (source, target) = (Site::start(&["log_cleaner_backoff_ms=50"]), Site::start(&[]));
+    for (topic, retention_ms, last) in [("t", 6000, "stay:0"), ("u", 3_600_000, "hot:0")] {
+        let configs = "--config cleanup.policy=compact --config max.compaction.lag.ms=1";
+        run(&source, &format!("topic create {topic} {configs} --config delete.retention.ms={retention_ms}"));
+        brokerctl(&source, &format!("produce {topic} -K :"), "gone:secret\n");
+        brokerctl(&source, &format!("produce {topic} -K :"), &format!("{last}\n"));
+    }
+    create(&target, &source, "");
+    ["t", "u"].iter().for_each(|topic| await_copied(&target, &source, topic));
+    run(&target, "mirror pause dr");
+    brokerctl(&source, "produce t --json-input", "{\"key\":\"gone\",\"value\":null}\n");
+    wait_until(|| {
+        ["t", "u"]
+            .iter()
+            .for_each(|topic| drop(brokerctl(&source, &format!("produce {topic} -K :"), "hot:1\n")));
+        !run(&source, "consume t --json").contains("gone")
+    });
+    ["t", "u"]
+        .iter()
+        .for_each(|topic| drop(run(&source, &format!("topic alter {topic} --set cleanup.policy=delete"))));
+    brokerctl(&source, "produce u -K :", "hot:last\n");
+
+    run(&target, "mirror resume dr");
+    wait_until(|| run(&target, "consume u").ends_with("last\n"));
+    assert_has(&await_unhealthy(&target, "diverged"), &["missed tombstones"]);
+    assert_has(&await_problem(&target, "notice"), &["cleanup.policy of t waits"]);
+    assert_has(&run(&target, "mirror failover dr --wait 45"), &["cleanup.policy is empty"]);
+}
+
+/// A source of three nodes with the compacted topic `t`, whose records have this age, and its leader.
+fn compacted_source(age_ms: i64, create_mirror: impl FnOnce(&RunningBroker)) -> (RunningCluster, usize) {
+    let settings = ["offsets_topic_num_partitions=2", "low_space_bytes=1MiB", "log_cleaner_backoff_ms=50"];
+    let source = RunningCluster::start(3, &settings);
+    let configs = "--config cleanup.policy=compact --config max.compaction.lag.ms=1";
+    run(source.node(1), &format!("topic create t --replication-factor 3 {configs}"));
+    wait_until(|| partition(source.node(1), "t")["leader"].is_u64());
+    let leader = partition(source.node(1), "t")["leader"].as_u64().expect("an id") as usize;
+    create_mirror(source.node(leader % 3 + 1));
+    let record = |key: &str, value: &str| {
+        format!("{}\n", serde_json::json!({"key": key, "value": value, "timestamp": now_ms() - age_ms}))
+    };
+    for key in 0..40 {
+        let records = record("hot", "superseded") + &record(&key.to_string(), &"v".repeat(50_000));
+        brokerctl(source.node(1), "produce t --json-input", &records);
+    }
+    brokerctl(source.node(1), "produce t --json-input", &record("hot", "latest"));
+    wait_until(|| !run(source.node(1), "consume t").contains("superseded"));
+    (source, leader)
+}
+
+/// Starts a first copy, slowly, and stops the source's leader during it. The mirror has seen the topic empty.
+fn interrupt_first_copy(age_ms: i64) -> (RunningCluster, usize, Site) {
+    let target = Site::start(&[]);
+    let (mut source, leader) = compacted_source(age_ms, |source| {
+        create(&target, source, "--max-rate 20000");
+        await_copied(&target, source, "t");
+        run(&target, "mirror pause dr");
+    });
+    run(&target, "mirror resume dr");
+    await_mirror(&target, |mirror| mirror["topics"][0]["partitions"][0]["end_offset"].as_i64() > Some(0));
+    assert_eq!(source.terminate(leader), Some(0));
+    (source, leader % 3 + 1, target)
+}
+
 /// Replicas compact independently, so the new leader may lack the tombstone of a value that the old one had.
 #[test]
 fn the_first_copy_of_a_compacted_log_does_not_continue_from_another_replica() {
-    let settings = ["offsets_topic_num_partitions=2", "low_space_bytes=1MiB", "log_cleaner_backoff_ms=50"];
-    let (mut source, target) = (RunningCluster::start(3, &settings), Site::start(&[]));
-    let configs = "--config cleanup.policy=compact --config max.compaction.lag.ms=1";
-    run(source.node(1), &format!("topic create t --replication-factor 3 {configs}"));
-    for key in 0..40 {
-        brokerctl(
-            source.node(1),
-            "produce t -K :",
-            &format!("hot:superseded\n{key}:{}\n", "v".repeat(50_000)),
-        );
-    }
-    brokerctl(source.node(1), "produce t -K :", "hot:latest\n");
-    wait_until(|| !run(source.node(1), "consume t").contains("superseded"));
-    let leader = partition(source.node(1), "t")["leader"].as_u64().expect("an id") as usize;
-    create(&target, source.node(leader % 3 + 1), "--max-rate 20000");
-    await_mirror(&target, |mirror| mirror["topics"][0]["partitions"][0]["end_offset"].as_i64() > Some(0));
-
-    assert_eq!(source.terminate(leader), Some(0));
+    let (source, node, target) = interrupt_first_copy(2 * 86_400_000);
     assert_has(&await_unhealthy(&target, "diverged"), &["missed tombstones"]);
     run(&target, "mirror update dr --max-rate 0");
     run(&target, "mirror resync dr --wait 45");
-    await_copied(&target, source.node(leader % 3 + 1), "t");
+    await_copied(&target, source.node(node), "t");
+}
+
+#[test]
+fn the_first_copy_continues_from_another_replica_if_no_tombstone_can_have_expired() {
+    let (source, node, target) = interrupt_first_copy(0);
+    run(&target, "mirror update dr --max-rate 0");
+    await_copied(&target, source.node(node), "t");
 }

@@ -69,7 +69,7 @@ impl Bucket {
     }
 
     /// The chunks that hold this text.
-    fn chunks_with(&self, text: &str) -> Vec<PathBuf> {
+    pub(crate) fn chunks_with(&self, text: &str) -> Vec<PathBuf> {
         self.objects("chunks").into_iter().filter(|path| position_of(text, path).is_some()).collect()
     }
 

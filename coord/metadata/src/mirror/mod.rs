@@ -23,8 +23,8 @@ pub use definition::{AccessScope, Definition, SourceLocation};
 pub use problem::{Problem, ProblemKind, summarize, topics_text};
 pub use report::{LeaderEvent, LeaderReport, LeaderReports};
 pub use state::{
-    Divergence, Fork, MirrorPartition, MirrorStatus, PartitionState, Phase, Resync, SourceEpoch, Switch,
-    Truncation,
+    Divergence, FirstCopy, Fork, MirrorPartition, MirrorStatus, PartitionState, Phase, Resync, SourceEpoch,
+    Switch, Truncation,
 };
 use storage::{Offset, PartitionId, TopicIdPartition, wire_struct};
 use uuid::Uuid;

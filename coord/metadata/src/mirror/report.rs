@@ -6,7 +6,7 @@ use std::ops::Range;
 use storage::remote::codec::Document;
 use storage::{LeaderEpoch, Offset, TopicIdPartition, wire_enum, wire_struct};
 
-use super::{Divergence, Fork, SourceEpoch, Truncation};
+use super::{Divergence, FirstCopy, Fork, SourceEpoch, Truncation};
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct LeaderReports {
@@ -44,11 +44,11 @@ pub enum LeaderEvent {
     Resynced,
     /// Copying or Diverged → Stopped, once the markers are committed.
     Stopped(Fork),
-    /// See [`MirrorPartition::caught_up_ms`](super::MirrorPartition::caught_up_ms), and `first_source`.
-    CaughtUp(i64, Option<i32>),
+    /// See [`MirrorPartition::caught_up_ms`](super::MirrorPartition::caught_up_ms), and `first_copy`.
+    CaughtUp(i64, Option<FirstCopy>),
     /// An operator gives up these records.
     LostRecords(Range<Offset>),
     /// An operator accepts that the log may have lost its end.
     LostTail,
 }
-wire_enum!(LeaderEvent: 0 SourceEpoch(epoch), 1 Diverged(reason), 2 HasSuffix, 3 Saved(truncation), 4 Resynced, 5 Stopped(fork), 6 CaughtUp(time_ms, first_source), 7 LostRecords(offsets), 8 LostTail);
+wire_enum!(LeaderEvent: 0 SourceEpoch(epoch), 1 Diverged(reason), 2 HasSuffix, 3 Saved(truncation), 4 Resynced, 5 Stopped(fork), 6 CaughtUp(time_ms, first_copy), 7 LostRecords(offsets), 8 LostTail);

@@ -111,10 +111,8 @@ pub struct MirrorPartition {
     pub source_epochs: Vec<SourceEpoch>,
     /// For a compacted topic: a wall-clock time up to which the source's records are copied.
     pub caught_up_ms: Option<i64>,
-    /// Until the log has caught up once: the source broker that it is copied from. `caught_up_ms` is then the start
-    /// of that copy, and holds only for that replica. Another may have removed a tombstone long ago, and this one
-    /// not even the value.
-    pub first_source: Option<i32>,
+    /// Set until the log has caught up once.
+    pub first_copy: Option<FirstCopy>,
     /// The offset from which a resync has replaced records, until no group offset exceeds it.
     pub replaced_from: Option<Offset>,
     /// Whether the log was writable while the source stayed in use, as in a drill. The source may then have
@@ -123,11 +121,22 @@ pub struct MirrorPartition {
     /// After a failback: the source's log start offset when it took over, or else at the failback. This cluster
     /// has not deleted the earlier records that it still has, so they stay until the source deletes later ones.
     pub kept_below: Offset,
-    /// Spans the copied records that `log repair` has given up. It outlasts switches, and ends when they are
-    /// copied again.
+    /// Spans the records that `log repair` has given up or `log rebuild` has replaced. It outlasts switches, and
+    /// ends when they are copied again.
     pub lost: Option<Range<Offset>>,
 }
-wire_struct!(MirrorPartition: state, source_epochs, caught_up_ms, first_source, replaced_from, may_be_trimmed, kept_below, lost);
+wire_struct!(MirrorPartition: state, source_epochs, caught_up_ms, first_copy, replaced_from, may_be_trimmed, kept_below, lost);
+
+/// The copy of a log from its start. `caught_up_ms` is then the time at which it began, which holds only for one
+/// replica of the source: another may have removed a tombstone long ago, and this one not even the value.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct FirstCopy {
+    /// Identifies that replica. A broker id does not, because the broker may get a new one.
+    pub source_epoch: LeaderEpoch,
+    /// The timestamp of the first batch. It holds for every replica, because all tombstones are newer.
+    pub oldest_ms: i64,
+}
+wire_struct!(FirstCopy: source_epoch, oldest_ms);
 
 /// A leader epoch of the source, and the first offset that was copied from it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

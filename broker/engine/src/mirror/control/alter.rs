@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 
 use coord::CoordError;
+use coord::metadata::MetadataImage;
 use coord::metadata::decide::mirrors::{Command, Link, Outcome, Peer, alter_mirror};
 use coord::metadata::mirror::{
     Definition, Mirror, Phase, Problem, ProblemKind, SourceLocation, Switch, summarize, topics_text,
@@ -95,12 +96,15 @@ async fn prepare<H: MirrorHost>(
         let warning = |problem: &Problem| match problem.kind {
             ProblemKind::Sync | ProblemKind::TopicSkipped => Some(problem.message.clone()),
             ProblemKind::Trimmed => Some(format!(
-                "Topic {} lacks records that were removed here during a drill, or given up by a repair. The source keeps them.",
+                "Topic {} lacks records that were removed here during a drill, or by a repair or rebuild. The source keeps them.",
                 problem.topic
             )),
             _ => None,
         };
         found.warnings.extend(existing()?.problems.iter().filter_map(warning));
+    }
+    if request.action == "failover" {
+        found.warnings.extend(empty_policy_warning(&host.image(), existing()?));
     }
     if let Some(cut) =
         own.and_then(Mirror::usable_cut).filter(|_| request.is_consistent && request.validate_only)
@@ -268,6 +272,19 @@ async fn update<H: MirrorHost>(
         ));
     }
     Ok(Command::Update(definition, cluster_id))
+}
+
+/// A failover keeps the empty policy of a copy whose change from `compact` to `delete` is withheld.
+fn empty_policy_warning(image: &MetadataImage, mirror: &Mirror) -> Option<String> {
+    let topics = mirror.topics.keys().filter_map(|id| image.topic_by_id(*id));
+    let topics = topics.filter(|topic| topic.configs.get("cleanup.policy").is_some_and(|it| it.is_empty()));
+    let names: Vec<_> = topics.map(|topic| &*topic.name).collect();
+    (!names.is_empty()).then(|| {
+        format!(
+            "No records of {} will expire, because cleanup.policy is empty. After the failover, set it and the retention with 'brokerctl topic alter'.",
+            topics_text(&names)
+        )
+    })
 }
 
 /// Fails if the source denies a dry run of a switch, and warns if it has none. Any other error is left to the

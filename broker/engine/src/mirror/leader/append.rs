@@ -6,7 +6,7 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use coord::metadata::mirror::{LeaderEvent, MirrorPartition, SourceEpoch};
+use coord::metadata::mirror::{FirstCopy, LeaderEvent, MirrorPartition, SourceEpoch};
 use coord::mirror::ProducerIdMap;
 use coord::mirror::batches::{self, ConvertError};
 use coord::planted::PlantedBug;
@@ -128,10 +128,18 @@ impl<H: MirrorHost> Fetcher<H> {
             partition.caught_up_ms.set(Some(self.host.wall_clock_ms().0));
         }
         if is_first {
-            partition.first_source.set(Some(self.leader));
-        } else if partition.first_source.get().is_some_and(|broker| broker != self.leader) {
-            partition.caught_up_ms.set(Some(0));
-            partition.first_source.set(None);
+            let (now_ms, mut batches) = (self.host.wall_clock_ms().0, iter_batches(&data.records).flatten());
+            let oldest = batches.find(|batch| batch.record_count() > 0);
+            let oldest_ms = oldest.map_or(0, |batch| batch.max_timestamp().clamp(0, now_ms));
+            partition.first_copy.set(Some(FirstCopy { source_epoch: entry.source_epoch, oldest_ms }));
+            // An empty log has reached any earlier end of the source, which says nothing about this copy.
+            self.entries.entry(data.id).and_modify(|entry| entry.target = None);
+        } else if let Some(first) = partition.first_copy.get()
+            && first.source_epoch != entry.source_epoch
+            && self.link.has_replicas()
+        {
+            partition.caught_up_ms.update(|time_ms| time_ms.min(Some(first.oldest_ms)));
+            partition.first_copy.set(None);
         }
         Ok(Some(is_first))
     }
@@ -192,11 +200,12 @@ impl<H: MirrorHost> Fetcher<H> {
                 return Ok(Pause::Report(LeaderEvent::SourceEpoch(missing)));
             }
             // A later leader cannot derive the copy's age from its files, which a repair or a move renews.
-            if state.caught_up_ms.is_none()
+            let first_copy = partition.first_copy.get();
+            if (state.caught_up_ms.is_none() || first_copy.is_some() && state.first_copy != first_copy)
                 && log.log().config().cleanup_compact
                 && let Some(time_ms) = partition.caught_up_ms.get()
             {
-                return Ok(Pause::Report(LeaderEvent::CaughtUp(time_ms, partition.first_source.get())));
+                return Ok(Pause::Report(LeaderEvent::CaughtUp(time_ms, first_copy)));
             }
             if is_thinned || gap_end > end {
                 partition.gap_end.set(Some(if is_thinned { next } else { gap_end }));

@@ -83,7 +83,7 @@ pub(super) struct Entry {
     /// The offset from which records are fetched to verify the log.
     pub probe: Offset,
     /// An end offset of the source, and the wall-clock time at which it was seen.
-    target: Option<(Offset, i64)>,
+    pub target: Option<(Offset, i64)>,
 }
 
 impl Entry {
@@ -356,9 +356,13 @@ impl<H: MirrorHost> Fetcher<H> {
                     // The session may have no response that ends the problem.
                     partition.problem.take();
                 }
-                if let Some((_, seen_ms)) = entry.target.take_if(|(end, _)| *end <= entry.end) {
+                // A local leader change may drop uncommitted records, and a first copy has no earlier progress.
+                let log = partition.first_copy.get().and_then(|_| self.host.store().partition(&partition.id));
+                let copied = log.map_or(entry.end, |log| log.offsets().high_watermark);
+                if let Some((_, seen_ms)) = entry.target.take_if(|(end, _)| *end <= copied) {
                     partition.caught_up_ms.set(Some(seen_ms));
-                    partition.first_source.set(None);
+                    partition.first_copy.set(None);
+                    partition.was_compacted.set(false);
                 }
                 entry.target = entry.target.or(partition.source_end.get().map(|end| (end, wall_clock_ms)));
             }

@@ -5,7 +5,7 @@ use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
-use coord::metadata::mirror::{Definition, LeaderEvent, MirrorStatus, Problem, ProblemKind};
+use coord::metadata::mirror::{Definition, LeaderEvent, MirrorStatus, Problem, ProblemKind, SourceLocation};
 use coord::mirror::ProducerIdMap;
 use futures::FutureExt;
 use futures::future::{join, join_all};
@@ -58,6 +58,11 @@ impl Link {
     pub(super) fn is_for(&self, status: &MirrorStatus) -> bool {
         (&self.definition, &self.source_cluster_id, self.producer_ids.0)
             == (&status.definition, &status.source_cluster_id, status.producer_id_key)
+    }
+
+    /// Whether the source's leaders have their own logs. A bucket has one log for all of them.
+    pub(super) fn has_replicas(&self) -> bool {
+        !matches!(self.definition.source, SourceLocation::Bucket(_))
     }
 
     /// Gives this shard its part of the mirror's rate, by the number of partitions.
@@ -183,12 +188,12 @@ fn checkpoint_interval_ms(host: &impl MirrorHost, partition: &Partition) -> Opti
 
 /// The progress to store, so that a later leader knows how long a compacted copy has been behind.
 fn due_checkpoint(host: &impl MirrorHost, partition: &Partition, interval_ms: i64) -> Option<LeaderEvent> {
-    let (time_ms, first_source, image) =
-        (partition.caught_up_ms.get()?, partition.first_source.get(), host.image());
+    let (time_ms, first_copy, image) =
+        (partition.caught_up_ms.get()?, partition.first_copy.get(), host.image());
     let (_, stored) = partition.state(&image)?;
     let is_due = stored.caught_up_ms.is_none_or(|stored_ms| time_ms - stored_ms > interval_ms)
-        || stored.first_source.is_some() && stored.first_source != first_source;
-    is_due.then_some(LeaderEvent::CaughtUp(time_ms, first_source))
+        || stored.first_copy.is_some() && stored.first_copy != first_copy;
+    is_due.then_some(LeaderEvent::CaughtUp(time_ms, first_copy))
 }
 
 /// The offset to which the log start should advance. A consistent failover needs the records of the cut.

@@ -27,7 +27,7 @@ use coord::mirror::PartitionStatus;
 use futures::FutureExt;
 use storage::WakeSignal;
 
-pub(super) use self::partition::lacks_records;
+pub(super) use self::partition::{lacks_records, may_be_compacted};
 pub(super) use self::stop::followers_may_have_tail;
 use super::MirrorHost;
 use super::task::Task;

@@ -4,13 +4,15 @@ use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 
 use coord::metadata::MetadataImage;
-use coord::metadata::mirror::{Divergence, Mirror, MirrorPartition, PartitionState, Problem, ProblemKind};
+use coord::metadata::mirror::{
+    Divergence, FirstCopy, Mirror, MirrorPartition, PartitionState, Problem, ProblemKind,
+};
 use coord::mirror::PartitionStatus;
 use coord::planted::PlantedBug;
 use protocol::ErrorCode;
 use storage::config::WriteAccess;
 use storage::disk::Disk;
-use storage::{LeaderEpoch, MonotonicMs, Offset, PartitionLog, TopicIdPartition};
+use storage::{LeaderEpoch, LogConfig, MonotonicMs, Offset, PartitionLog, TopicIdPartition};
 
 use super::ticks_ms;
 use crate::data::leader_log::LeaderLog;
@@ -52,8 +54,10 @@ pub(super) struct Partition {
     pub contact_ms: Cell<Option<MonotonicMs>>,
     /// The wall-clock time up to which the source's records are known to be copied.
     pub caught_up_ms: Cell<Option<i64>>,
-    /// See [`MirrorPartition::first_source`].
-    pub first_source: Cell<Option<i32>>,
+    /// See [`MirrorPartition::first_copy`].
+    pub first_copy: Cell<Option<FirstCopy>>,
+    /// Whether the topic may have been compacted at any time since the log last caught up.
+    pub was_compacted: Cell<bool>,
     /// When a gap of compaction was recently copied with the largest lag, and that lag in milliseconds.
     pub gap_lag: Cell<Option<(MonotonicMs, i64)>>,
     /// When the source was last found to have deleted records that were not copied.
@@ -83,7 +87,8 @@ impl Partition {
             gap_end: Cell::default(),
             contact_ms: Cell::default(),
             caught_up_ms: Cell::default(),
-            first_source: Cell::default(),
+            first_copy: Cell::default(),
+            was_compacted: Cell::default(),
             gap_lag: Cell::default(),
             missed_ms: Cell::default(),
             divergence: RefCell::default(),
@@ -174,7 +179,7 @@ impl Partition {
     /// records the copy has. The source's configs arrive later than its records, so this is checked repeatedly.
     pub(super) fn missed_tombstones(&self, host: &impl MirrorHost) -> Option<Divergence> {
         let (lag_ms, config) = (self.recent_gap_lag_ms(host)?, host.store().partition(&self.id)?.config());
-        let is_too_late = config.cleanup_compact
+        let is_too_late = (self.was_compacted.get() || config.cleanup_compact)
             && !config.planted.has(PlantedBug::MissedTombstonesIgnored)
             && lag_ms > config.delete_retention_ms.max(ticks_ms(host, COMPACTION_LAG_TICKS_MIN));
         is_too_late.then_some(Divergence::MissedTombstones(config.delete_retention_ms))
@@ -211,7 +216,13 @@ impl Partition {
     }
 }
 
-/// Whether the source has records that were given up in the copy, or deleted or compacted there in a drill.
+/// Whether the source may have compacted a copy's records. A copy has no cleanup policy while a change from
+/// `compact` to `delete` is withheld.
+pub(in crate::mirror) fn may_be_compacted(config: &LogConfig) -> bool {
+    config.cleanup_compact || !config.cleanup_delete
+}
+
+/// Whether the source may have records that were given up in the copy, or deleted or compacted there in a drill.
 pub(in crate::mirror) fn lacks_records<D: Disk>(
     state: &MirrorPartition,
     log: &PartitionLog<D>,

@@ -16,7 +16,7 @@ use protocol::records::{BatchView, iter_batches};
 use storage::{LeaderEpoch, Offset, TopicIdPartition};
 
 use super::fetcher::{Entry, Failure, Fetcher};
-use super::partition::Partition;
+use super::partition::{Partition, may_be_compacted};
 use crate::mirror::MirrorHost;
 use crate::mirror::source::FetchedPartition;
 
@@ -125,12 +125,13 @@ fn prepare(host: &impl MirrorHost, entry: &mut Entry) -> Result<Option<LeaderEpo
         return Err(partition.append_problem("it is waiting for its in-sync replicas").into());
     }
     (entry.end, entry.is_epoch_confirmed) = (offsets.log_end_offset, false);
+    partition.was_compacted.update(|was| was || may_be_compacted(&log.log().config()));
     if partition.gap_end.get().is_none() {
         partition.gap_end.set(Some(entry.end));
     }
     if partition.caught_up_ms.get().is_none() {
         partition.caught_up_ms.set(state.caught_up_ms.or(log.log().last_append_ms()));
-        partition.first_source.set(state.first_source);
+        partition.first_copy.set(state.first_copy);
     }
     Ok(state.source_epoch_at(Offset(entry.end.0 - 1)).filter(|epoch| epoch.0 >= 0))
 }
@@ -178,7 +179,8 @@ pub(super) async fn confirm<H: MirrorHost>(
         return Ok(Confirmation::Confirmed);
     }
     let log = partition.log(host)?.log().clone();
-    let (log_start, is_compacted) = (log.offsets().log_start_offset, log.config().cleanup_compact);
+    let log_start = log.offsets().log_start_offset;
+    let is_compacted = partition.was_compacted.get() || log.config().cleanup_compact;
     let unreadable = |error| unreadable(partition, ConvertError::Unreadable { offset: last_offset.0, error });
     let (mut source, mut reaches_end) = (None, false);
     let mut batches = iter_batches(&data.records).allow_truncated_tail();

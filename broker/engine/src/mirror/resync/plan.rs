@@ -12,7 +12,7 @@ use storage::{Offset, TopicIdPartition};
 use super::reader::READ_BYTES;
 use super::transactions::OpenTransactions;
 use super::{Attempt, MirrorHost, ResyncError};
-use crate::mirror::leader::lacks_records;
+use crate::mirror::leader::{lacks_records, may_be_compacted};
 use crate::mirror::source::{FetchPosition, FetchSession, Source, SourceError, SourceFetch};
 
 /// The offsets in the first step of a backward search. Each further step is larger.
@@ -129,7 +129,7 @@ impl<H: MirrorHost> Attempt<H> {
             }
             let source = self.fetch(session, FetchPosition { offset: scan.position, ..start }).await?;
             let (before, partition, is_compacted) =
-                (scan, self.partition.clone(), self.log.config().cleanup_compact);
+                (scan, self.partition.clone(), may_be_compacted(&self.log.config()));
             scan =
                 self.host.offload(move || before.advance(&local, &source, &partition, is_compacted)).await?;
             if scan == before {
@@ -198,7 +198,7 @@ impl<H: MirrorHost> Attempt<H> {
 
     /// The timestamp of the first batch with records from `offset` on, if the topic is compacted.
     async fn first_timestamp(&self, mut offset: Offset) -> Result<Option<i64>, ResyncError> {
-        while self.log.config().cleanup_compact
+        while may_be_compacted(&self.log.config())
             && let Some((batches, next)) = self.read(offset..self.log.offsets().log_end_offset).await?
         {
             if let Some(batch) = iter_batches(&batches).flatten().find(|batch| batch.record_count() > 0) {

@@ -218,7 +218,7 @@ impl<H: MirrorHost> Pass<'_, H> {
 
     /// Withholds the configs that delete records until the source has confirmed a copy's logs. A source that was
     /// restored has older configs too, and the copy may hold records that it has lost.
-    async fn withhold_deletions(&self, topics: &mut [Surveyed<'_>]) {
+    async fn withhold_deletions(&mut self, topics: &mut [Surveyed<'_>]) {
         let (image, mut deleting) = (self.host.image(), Vec::new());
         for topic in topics.iter_mut().filter(|topic| !topic.configs.is_empty()) {
             let Some(local) = image.topic(&topic.source.name) else { continue };
@@ -238,6 +238,13 @@ impl<H: MirrorHost> Pass<'_, H> {
             |id| PartitionStatus::find(&status, id).is_some_and(|it| it.verified_epoch.is_some());
         for (topic, partitions, harmless) in deleting {
             if !partitions.into_iter().all(is_verified) {
+                let withheld = topic.configs.iter().filter(|change| !harmless.contains(change));
+                let names = Vec::from_iter(withheld.map(|(name, _)| name.as_str())).join(", ");
+                let name = &topic.source.name;
+                let message = format!(
+                    "The change of {names} of {name} waits until the source has confirmed its logs. A failover does not apply it."
+                );
+                self.report(ProblemKind::Notice, name, message);
                 topic.configs = harmless;
             }
         }

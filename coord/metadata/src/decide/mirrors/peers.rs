@@ -255,8 +255,13 @@ impl<'a> Edit<'a> {
                 }
                 Some(_) => {
                     let drilled = own.filter(|_| has_switched_last).and_then(|own| own.topics.get(&topic.id));
-                    let partitions =
-                        resyncing_partitions(topic, link, drilled.map(Arc::as_ref), &log_starts)?;
+                    let partitions = resyncing_partitions(
+                        topic,
+                        link,
+                        drilled.map(Arc::as_ref),
+                        &log_starts,
+                        status.generation,
+                    )?;
                     self.link(topic, link.peer_topic_id, ROLE_COPY, &|index| partitions[index].clone())?;
                     count += 1;
                 }
@@ -306,6 +311,7 @@ fn resyncing_partitions(
     link: &Link,
     drilled: Option<&MirrorTopic>,
     log_starts: &BTreeMap<TopicIdPartition, Offset>,
+    switch_ms: i64,
 ) -> Result<Vec<MirrorPartition>, CoordError> {
     let partition = |index: usize| {
         let before_drill = drilled.and_then(|topic| topic.partitions.get(index));
@@ -318,9 +324,9 @@ fn resyncing_partitions(
             ));
         };
         Ok(MirrorPartition {
-            // A drill does not make a copy more recent.
-            caught_up_ms: before_drill.and_then(|partition| partition.caught_up_ms),
-            first_source: before_drill.and_then(|partition| partition.first_source),
+            // The log lacks what the source has written since the switch. A drill does not make it more recent.
+            caught_up_ms: before_drill.and_then(|partition| partition.caught_up_ms).or(Some(switch_ms)),
+            first_copy: before_drill.and_then(|partition| partition.first_copy),
             may_be_trimmed: drilled.is_some(),
             kept_below,
             ..PartitionState::Resyncing(Resync::ToSource(link.fork_offsets.get(index).copied().flatten()))

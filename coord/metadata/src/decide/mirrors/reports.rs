@@ -72,8 +72,8 @@ fn change_state(mirror: &Mirror, current: &MirrorPartition, report: LeaderReport
             epochs.push(entry);
             epochs.drain(..epochs.len().saturating_sub(SOURCE_EPOCHS_MAX));
         }
-        (LeaderEvent::CaughtUp(time_ms, first_source), PartitionState::Copying) => {
-            (next.caught_up_ms, next.first_source) = (Some(time_ms), first_source)
+        (LeaderEvent::CaughtUp(time_ms, first_copy), PartitionState::Copying) => {
+            (next.caught_up_ms, next.first_copy) = (Some(time_ms), first_copy)
         }
         (LeaderEvent::LostRecords(lost), _) => {
             let earlier = next.lost.unwrap_or(lost.clone());

@@ -112,6 +112,7 @@ fn the_end_of_a_drill_keeps_the_age_of_the_copy() {
     let partition = |west: &Cluster| west.0.mirrors().get("dr").unwrap().partition(id).unwrap().clone();
     west.fail_back(5, PeerSwitch::Stopped).unwrap();
     assert!(!partition(&west).may_be_trimmed, "a former source's deletions were production's");
+    assert_eq!(partition(&west).caught_up_ms, Some(5), "the log is as old as the switch");
     let stopped = MirrorPartition { caught_up_ms: Some(3), ..PartitionState::Stopped(Fork::UNKNOWN).into() };
     let phase = Phase::Stopped(Switch::Failover);
     let status = MirrorStatus { keeps_source: true, ..peer(9).status(Definition::selecting_all(), phase) };

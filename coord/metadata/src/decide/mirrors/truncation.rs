@@ -158,15 +158,13 @@ pub(super) fn on_saved(
         eligible_leader_replicas: Box::default(),
         ..state.clone()
     };
-    // Tombstones must be copied again from the first removed batch on. A failback has no earlier time than
-    // that of the switch, which its generation is.
-    let switch_ms = truncation.removed_ms.and(Some(mirror.status.generation)).filter(|time_ms| *time_ms > 0);
-    let times = [partition.caught_up_ms.or(switch_ms), truncation.removed_ms];
+    // Tombstones must be copied again from the first removed batch on.
+    let times = [partition.caught_up_ms, truncation.removed_ms];
     let truncating = MirrorPartition {
         state: PartitionState::Truncating(truncation),
         source_epochs: Vec::new(),
         caught_up_ms: times.into_iter().flatten().min().filter(|_| !truncation.restarts),
-        first_source: partition.first_source.filter(|_| !truncation.restarts),
+        first_copy: partition.first_copy.filter(|_| !truncation.restarts),
         replaced_from: partition.replaced_from.into_iter().chain(truncation.replaced_from).min(),
         may_be_trimmed: partition.may_be_trimmed && !truncation.restarts,
         kept_below: if truncation.restarts { Offset::ZERO } else { partition.kept_below },
