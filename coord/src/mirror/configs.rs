@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use crate::config::resolve::effective_value;
 use crate::config::{MIGRATION_SOURCE, MIRROR_ROLE, TopicDefaults, topic_config, validate_topic_configs};
 
-const CLEANUP_POLICY: &str = "cleanup.policy";
+pub const CLEANUP_POLICY: &str = "cleanup.policy";
 
 /// These configs refer to brokers of the source cluster, or to another migration or mirror.
 const NOT_COPIED: [&str; 4] = [
@@ -143,14 +143,12 @@ pub fn without_deletions(
         };
         let old = effective_value(definition, current, defaults).0;
         let new = value.clone().unwrap_or_else(|| effective_value(definition, &BTreeMap::new(), defaults).0);
-        match deletes_sooner(name, &new, &old) {
-            false => Some(change.clone()),
-            // Compaction must end at once, because the source keeps every record from now on.
-            true if old.contains("compact") && !new.contains("compact") => {
-                Some((name.clone(), Some(String::new())))
-            }
-            true => None,
+        // Compaction must end at once, because the source keeps every record from now on. The empty policy
+        // tells the leader that the source's log may still have gaps.
+        if name == CLEANUP_POLICY && old.contains("compact") && !new.contains("compact") {
+            return Some((name.clone(), Some(String::new())));
         }
+        (!deletes_sooner(name, &new, &old)).then(|| change.clone())
     };
     changes.iter().filter_map(harmless).collect()
 }
@@ -239,8 +237,9 @@ mod tests {
             ("delete.retention.ms", "5000", "1000", Some("1000")),
             (CLEANUP_POLICY, "delete", "compact", None),
             (CLEANUP_POLICY, "compact", "compact,delete", None),
-            (CLEANUP_POLICY, "compact,delete", "delete", Some("delete")),
+            (CLEANUP_POLICY, "compact,delete", "delete", Some("")),
             (CLEANUP_POLICY, "compact", "delete", Some("")),
+            (CLEANUP_POLICY, "", "delete", None),
         ] {
             let current = [(name.to_owned(), old.to_owned())].into();
             let kept = without_deletions(&[change(name, Some(new))], &current, &TopicDefaults::default());

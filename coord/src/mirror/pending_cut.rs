@@ -177,6 +177,7 @@ mod tests {
             source_end: None,
             verified_epoch: Some(LeaderEpoch(verified_epoch)),
             gap_end: Offset(gap_end),
+            is_caught_up: true,
             is_trimmed: false,
             is_damaged: false,
             problem: None,

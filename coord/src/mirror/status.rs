@@ -16,13 +16,15 @@ pub struct PartitionStatus {
     pub verified_epoch: Option<LeaderEpoch>,
     /// From here on, the source had neither compacted nor deleted a record before it was copied.
     pub gap_end: Offset,
+    /// Whether the log is empty, or had all of the source's records a few seconds ago.
+    pub is_caught_up: bool,
     /// Whether the source may have records that were removed here during a drill, or by a repair or rebuild.
     pub is_trimmed: bool,
     /// Whether the leader's segments or chunks have damage that is not repaired yet.
     pub is_damaged: bool,
     pub problem: Option<Problem>,
 }
-wire_struct!(PartitionStatus: id, log_start_offset, high_watermark, source_end, verified_epoch, gap_end, is_trimmed, is_damaged, problem);
+wire_struct!(PartitionStatus: id, log_start_offset, high_watermark, source_end, verified_epoch, gap_end, is_caught_up, is_trimmed, is_damaged, problem);
 
 impl PartitionStatus {
     /// Searches a list that is ordered by id.

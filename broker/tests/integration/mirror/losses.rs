@@ -164,6 +164,56 @@ fn a_source_that_stops_compacting_during_an_outage_is_verified_as_compacted() {
     assert_has(&run(&target, "mirror failover dr --wait 45"), &["cleanup.policy is empty"]);
 }
 
+#[test]
+fn a_lagging_copy_notices_a_missed_tombstone_after_the_source_has_stopped_compacting() {
+    let (source, target) = (Site::start(&["log_cleaner_backoff_ms=50"]), Site::start(&[]));
+    let configs = "--config max.compaction.lag.ms=1 --config delete.retention.ms=6000";
+    run(&source, &format!("topic create t --config cleanup.policy=compact,delete {configs}"));
+    brokerctl(&source, "produce t -K :", "gone:secret\n");
+    create(&target, &source, "--max-rate 5000");
+    await_copied(&target, &source, "t");
+    for key in 0..40 {
+        brokerctl(&source, "produce t -K :", &format!("{key}:{}\n", "v".repeat(50_000)));
+    }
+    brokerctl(&source, "produce t --json-input", "{\"key\":\"gone\",\"value\":null}\n");
+    wait_until(|| {
+        brokerctl(&source, "produce t -K :", "other:1\n");
+        !run(&source, "consume t --json").contains("gone")
+    });
+    run(&source, "topic alter t --set cleanup.policy=delete");
+    assert_has(&await_problem(&target, "notice"), &["cleanup.policy of t waits"]);
+    run(&target, "mirror update dr --max-rate 0");
+    assert_has(&await_unhealthy(&target, "diverged"), &["missed tombstones"]);
+}
+
+#[test]
+fn a_source_that_starts_compacting_during_an_outage_has_not_diverged() {
+    let (source, mut target) = (Site::start(&["log_cleaner_backoff_ms=50"]), Site::start(&[]));
+    run(&source, "topic create t");
+    brokerctl(&source, "produce t -K :", "hot:superseded\n");
+    create(&target, &source, "");
+    await_copied(&target, &source, "t");
+    target.kill();
+    run(&source, "topic alter t --set cleanup.policy=compact --set max.compaction.lag.ms=1");
+    wait_until(|| {
+        brokerctl(&source, "produce t -K :", "hot:latest\n");
+        !run(&source, "consume t").contains("superseded")
+    });
+    target.restart();
+    await_copied(&target, &source, "t");
+}
+
+#[test]
+fn the_first_copy_continues_in_a_new_epoch_of_the_same_leader() {
+    let (source, leader, target) = start_first_copy(2 * 86_400_000);
+    let epoch = || partition(source.node(leader), "t")["leader_epoch"].as_i64();
+    let before = epoch();
+    run(source.node(leader), &format!("partition move t --to {leader},{}", leader % 3 + 1));
+    wait_until(|| epoch() > before);
+    run(&target, "mirror update dr --max-rate 0");
+    await_copied(&target, source.node(leader), "t");
+}
+
 /// A source of three nodes with the compacted topic `t`, whose records have this age, and its leader.
 fn compacted_source(age_ms: i64, create_mirror: impl FnOnce(&RunningBroker)) -> (RunningCluster, usize) {
     let settings = ["offsets_topic_num_partitions=2", "low_space_bytes=1MiB", "log_cleaner_backoff_ms=50"];
@@ -185,16 +235,22 @@ fn compacted_source(age_ms: i64, create_mirror: impl FnOnce(&RunningBroker)) -> 
     (source, leader)
 }
 
-/// Starts a first copy, slowly, and stops the source's leader during it. The mirror has seen the topic empty.
-fn interrupt_first_copy(age_ms: i64) -> (RunningCluster, usize, Site) {
+/// Starts a first copy, slowly, of a topic that the mirror has seen empty. Returns the source's leader too.
+fn start_first_copy(age_ms: i64) -> (RunningCluster, usize, Site) {
     let target = Site::start(&[]);
-    let (mut source, leader) = compacted_source(age_ms, |source| {
+    let (source, leader) = compacted_source(age_ms, |source| {
         create(&target, source, "--max-rate 20000");
         await_copied(&target, source, "t");
         run(&target, "mirror pause dr");
     });
     run(&target, "mirror resume dr");
     await_mirror(&target, |mirror| mirror["topics"][0]["partitions"][0]["end_offset"].as_i64() > Some(0));
+    (source, leader, target)
+}
+
+/// Stops the source's leader during a first copy, and returns another node.
+fn interrupt_first_copy(age_ms: i64) -> (RunningCluster, usize, Site) {
+    let (mut source, leader, target) = start_first_copy(age_ms);
     assert_eq!(source.terminate(leader), Some(0));
     (source, leader % 3 + 1, target)
 }

@@ -131,12 +131,22 @@ wire_struct!(MirrorPartition: state, source_epochs, caught_up_ms, first_copy, re
 /// replica of the source: another may have removed a tombstone long ago, and this one not even the value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct FirstCopy {
-    /// Identifies that replica. A broker id does not, because the broker may get a new one.
-    pub source_epoch: LeaderEpoch,
+    /// The source's leader, and its latest known epoch.
+    pub broker: i32,
+    pub epoch: LeaderEpoch,
     /// The timestamp of the first batch. It holds for every replica, because all tombstones are newer.
     pub oldest_ms: i64,
 }
-wire_struct!(FirstCopy: source_epoch, oldest_ms);
+wire_struct!(FirstCopy: broker, epoch, oldest_ms);
+
+impl FirstCopy {
+    /// The state after a response of this leader, if it has the same replica. A broker that may have lost the
+    /// leadership in between may have a new one.
+    pub fn continued_by(self, broker: i32, epoch: LeaderEpoch) -> Option<FirstCopy> {
+        let has_led_throughout = (self.epoch.0..=self.epoch.0.saturating_add(1)).contains(&epoch.0);
+        (broker == self.broker && has_led_throughout).then_some(FirstCopy { epoch, ..self })
+    }
+}
 
 /// A leader epoch of the source, and the first offset that was copied from it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

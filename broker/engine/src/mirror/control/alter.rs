@@ -281,7 +281,7 @@ fn empty_policy_warning(image: &MetadataImage, mirror: &Mirror) -> Option<String
     let names: Vec<_> = topics.map(|topic| &*topic.name).collect();
     (!names.is_empty()).then(|| {
         format!(
-            "No records of {} will expire, because cleanup.policy is empty. After the failover, set it and the retention with 'brokerctl topic alter'.",
+            "No records of {} will expire, because cleanup.policy is empty. Unless that is intended, set it and the retention with 'brokerctl topic alter' after the failover.",
             topics_text(&names)
         )
     })

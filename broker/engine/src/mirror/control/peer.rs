@@ -106,7 +106,9 @@ impl<H: MirrorHost> Driver<H> {
                     vec![both_writable(format!("{message} The last attempt: {error}"))]
                 }
                 // The last result still applies.
-                (Err(_), None) => mirror.problems.clone(),
+                (Err(_), None) => {
+                    mirror.problems.iter().filter(|it| it.kind != ProblemKind::Notice).cloned().collect()
+                }
             };
             self.report(Check::Switch, problems);
             self.report(Check::Leaders, self.loss_notices(&mirror));

@@ -16,7 +16,7 @@ use protocol::records::{
 use storage::{ActiveProducer, AppendContext, LeaderEpoch, Offset};
 
 use super::fetcher::{Entry, Failure, Fetcher};
-use super::partition::Partition;
+use super::partition::{Partition, may_be_compacted};
 use super::verify::{Confirmation, confirm, unreadable};
 use super::{reports, ticks_ms};
 use crate::data::leader_log::LeaderLog;
@@ -109,7 +109,7 @@ impl<H: MirrorHost> Fetcher<H> {
         };
         let partition = &entry.partition;
         if !partition.is_verified.get() {
-            match confirm(&*self.host, entry, data).await? {
+            match confirm(&*self.host, &self.link, entry, data).await? {
                 Confirmation::Confirmed => {}
                 Confirmation::Pending => return Ok(None),
                 Confirmation::Earlier(offset) => {
@@ -131,15 +131,16 @@ impl<H: MirrorHost> Fetcher<H> {
             let (now_ms, mut batches) = (self.host.wall_clock_ms().0, iter_batches(&data.records).flatten());
             let oldest = batches.find(|batch| batch.record_count() > 0);
             let oldest_ms = oldest.map_or(0, |batch| batch.max_timestamp().clamp(0, now_ms));
-            partition.first_copy.set(Some(FirstCopy { source_epoch: entry.source_epoch, oldest_ms }));
+            let (broker, epoch) = (self.leader, entry.source_epoch);
+            partition.first_copy.set(Some(FirstCopy { broker, epoch, oldest_ms }));
             // An empty log has reached any earlier end of the source, which says nothing about this copy.
             self.entries.entry(data.id).and_modify(|entry| entry.target = None);
-        } else if let Some(first) = partition.first_copy.get()
-            && first.source_epoch != entry.source_epoch
-            && self.link.has_replicas()
-        {
-            partition.caught_up_ms.update(|time_ms| time_ms.min(Some(first.oldest_ms)));
-            partition.first_copy.set(None);
+        } else if let Some(first) = partition.first_copy.get().filter(|_| self.link.has_replicas()) {
+            let continued = first.continued_by(self.leader, entry.source_epoch);
+            partition.first_copy.set(continued);
+            if continued.is_none() {
+                partition.caught_up_ms.update(|time_ms| time_ms.min(Some(first.oldest_ms)));
+            }
         }
         Ok(Some(is_first))
     }
@@ -202,7 +203,7 @@ impl<H: MirrorHost> Fetcher<H> {
             // A later leader cannot derive the copy's age from its files, which a repair or a move renews.
             let first_copy = partition.first_copy.get();
             if (state.caught_up_ms.is_none() || first_copy.is_some() && state.first_copy != first_copy)
-                && log.log().config().cleanup_compact
+                && may_be_compacted(&log.log().config())
                 && let Some(time_ms) = partition.caught_up_ms.get()
             {
                 return Ok(Pause::Report(LeaderEvent::CaughtUp(time_ms, first_copy)));

@@ -362,7 +362,6 @@ impl<H: MirrorHost> Fetcher<H> {
                 if let Some((_, seen_ms)) = entry.target.take_if(|(end, _)| *end <= copied) {
                     partition.caught_up_ms.set(Some(seen_ms));
                     partition.first_copy.set(None);
-                    partition.was_compacted.set(false);
                 }
                 entry.target = entry.target.or(partition.source_end.get().map(|end| (end, wall_clock_ms)));
             }

@@ -12,7 +12,7 @@ use futures::future::{join, join_all};
 use storage::{Offset, TopicIdPartition, WakeSignal};
 
 use super::fetcher::{self, Inbox};
-use super::partition::Partition;
+use super::partition::{Partition, may_be_compacted};
 use super::{Task, reports, ticks_ms};
 use crate::mirror::MirrorHost;
 use crate::mirror::source::{Source, SourceCluster};
@@ -183,7 +183,7 @@ async fn maintain<H: MirrorHost>(host: Rc<H>, link: Rc<Link>) {
 fn checkpoint_interval_ms(host: &impl MirrorHost, partition: &Partition) -> Option<i64> {
     let config = host.store().partition(&partition.id)?.config();
     let interval_ms = (config.delete_retention_ms / CHECKPOINTS_PER_RETENTION).max(ticks_ms(host, 2));
-    config.cleanup_compact.then_some(interval_ms)
+    may_be_compacted(&config).then_some(interval_ms)
 }
 
 /// The progress to store, so that a later leader knows how long a compacted copy has been behind.

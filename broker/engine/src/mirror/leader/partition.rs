@@ -56,8 +56,6 @@ pub(super) struct Partition {
     pub caught_up_ms: Cell<Option<i64>>,
     /// See [`MirrorPartition::first_copy`].
     pub first_copy: Cell<Option<FirstCopy>>,
-    /// Whether the topic may have been compacted at any time since the log last caught up.
-    pub was_compacted: Cell<bool>,
     /// When a gap of compaction was recently copied with the largest lag, and that lag in milliseconds.
     pub gap_lag: Cell<Option<(MonotonicMs, i64)>>,
     /// When the source was last found to have deleted records that were not copied.
@@ -88,7 +86,6 @@ impl Partition {
             contact_ms: Cell::default(),
             caught_up_ms: Cell::default(),
             first_copy: Cell::default(),
-            was_compacted: Cell::default(),
             gap_lag: Cell::default(),
             missed_ms: Cell::default(),
             divergence: RefCell::default(),
@@ -162,9 +159,13 @@ impl Partition {
         }
     }
 
+    fn lag_ms(&self, host: &impl MirrorHost) -> Option<i64> {
+        Some(host.wall_clock_ms().0 - self.caught_up_ms.get()?)
+    }
+
     /// Called before a gap is copied where the source has been compacted.
     pub(super) fn on_compaction_gap(&self, host: &impl MirrorHost) {
-        let lag_ms = self.caught_up_ms.get().map_or(0, |time_ms| host.wall_clock_ms().0 - time_ms);
+        let lag_ms = self.lag_ms(host).unwrap_or(0);
         if self.recent_gap_lag_ms(host).is_none_or(|largest_ms| largest_ms <= lag_ms) {
             self.gap_lag.set(Some((host.now_ms(), lag_ms)));
         }
@@ -179,7 +180,7 @@ impl Partition {
     /// records the copy has. The source's configs arrive later than its records, so this is checked repeatedly.
     pub(super) fn missed_tombstones(&self, host: &impl MirrorHost) -> Option<Divergence> {
         let (lag_ms, config) = (self.recent_gap_lag_ms(host)?, host.store().partition(&self.id)?.config());
-        let is_too_late = (self.was_compacted.get() || config.cleanup_compact)
+        let is_too_late = may_be_compacted(&config)
             && !config.planted.has(PlantedBug::MissedTombstonesIgnored)
             && lag_ms > config.delete_retention_ms.max(ticks_ms(host, COMPACTION_LAG_TICKS_MIN));
         is_too_late.then_some(Divergence::MissedTombstones(config.delete_retention_ms))
@@ -202,6 +203,8 @@ impl Partition {
             self.problem(ProblemKind::Notice, message)
         });
         let is_verified = self.is_verified.get() && self.missed_tombstones(host).is_none();
+        let is_caught_up = offsets.log_start_offset == offsets.log_end_offset
+            || self.lag_ms(host).is_some_and(|lag_ms| lag_ms <= ticks_ms(host, COMPACTION_LAG_TICKS_MIN));
         Some(PartitionStatus {
             id: self.id,
             log_start_offset: offsets.log_start_offset,
@@ -209,6 +212,7 @@ impl Partition {
             source_end: self.source_end.get(),
             verified_epoch: self.route.get().filter(|_| is_verified).map(|(_, epoch)| epoch),
             gap_end: self.gap_end.get().unwrap_or(offsets.log_end_offset),
+            is_caught_up,
             is_trimmed,
             is_damaged: log.is_damaged() || !crate::remote::missing_offsets(host, &log).is_empty(),
             problem: self.problem.borrow().clone().or(missed).or(kept),
@@ -216,8 +220,8 @@ impl Partition {
     }
 }
 
-/// Whether the source may have compacted a copy's records. A copy has no cleanup policy while a change from
-/// `compact` to `delete` is withheld.
+/// Whether the source may have compacted a copy's records. After the source has stopped compacting, a copy
+/// has no cleanup policy until it has caught up.
 pub(in crate::mirror) fn may_be_compacted(config: &LogConfig) -> bool {
     config.cleanup_compact || !config.cleanup_delete
 }

@@ -10,12 +10,14 @@ use bytes::Bytes;
 use coord::metadata::mirror::{Problem, ProblemKind};
 use coord::mirror::batches::ConvertError;
 use coord::mirror::compare::{Verdict, compare};
+use coord::mirror::configs::CLEANUP_POLICY;
 use coord::planted::PlantedBug;
 use protocol::ErrorCode;
 use protocol::records::{BatchView, iter_batches};
 use storage::{LeaderEpoch, Offset, TopicIdPartition};
 
 use super::fetcher::{Entry, Failure, Fetcher};
+use super::link::Link;
 use super::partition::{Partition, may_be_compacted};
 use crate::mirror::MirrorHost;
 use crate::mirror::source::FetchedPartition;
@@ -125,7 +127,6 @@ fn prepare(host: &impl MirrorHost, entry: &mut Entry) -> Result<Option<LeaderEpo
         return Err(partition.append_problem("it is waiting for its in-sync replicas").into());
     }
     (entry.end, entry.is_epoch_confirmed) = (offsets.log_end_offset, false);
-    partition.was_compacted.update(|was| was || may_be_compacted(&log.log().config()));
     if partition.gap_end.get().is_none() {
         partition.gap_end.set(Some(entry.end));
     }
@@ -171,6 +172,7 @@ pub(super) enum Confirmation {
 /// Compares the log with the last batch that the source has below its end.
 pub(super) async fn confirm<H: MirrorHost>(
     host: &H,
+    link: &Link,
     entry: &Entry,
     data: &FetchedPartition,
 ) -> Result<Confirmation, Failure> {
@@ -180,7 +182,8 @@ pub(super) async fn confirm<H: MirrorHost>(
     }
     let log = partition.log(host)?.log().clone();
     let log_start = log.offsets().log_start_offset;
-    let is_compacted = partition.was_compacted.get() || log.config().cleanup_compact;
+    let is_compacted = may_be_compacted(&log.config())
+        || skips_last_record(data, end) && source_compacts(link, partition).await?;
     let unreadable = |error| unreadable(partition, ConvertError::Unreadable { offset: last_offset.0, error });
     let (mut source, mut reaches_end) = (None, false);
     let mut batches = iter_batches(&data.records).allow_truncated_tail();
@@ -230,6 +233,21 @@ pub(super) async fn confirm<H: MirrorHost>(
         true => Err(Failure::diverged(format!("the source and the copy differ at offset {offset}"))),
         false => Ok(Confirmation::Confirmed),
     }
+}
+
+/// Whether a response may lack the record before `end`, although it reaches further.
+fn skips_last_record(data: &FetchedPartition, end: Offset) -> bool {
+    let mut batches = iter_batches(&data.records).map_while(Result::ok);
+    let first = batches.find(|batch| batch.next_offset() >= end.0);
+    first.is_some_and(|batch| batch.base_offset() >= end.0 || batch.lacks_records())
+}
+
+/// A copy gets the policy `compact` only after its log is confirmed, so the source must be asked.
+async fn source_compacts(link: &Link, partition: &Partition) -> Result<bool, Problem> {
+    let configs = link.source.topic_configs(vec![partition.topic.name.clone()]).await;
+    let configs = configs.map_err(|error| Problem::new(ProblemKind::Source, "", error))?;
+    let policy = configs.into_iter().flatten().flatten().find(|config| config.name == CLEANUP_POLICY);
+    Ok(policy.and_then(|policy| policy.value).is_some_and(|policy| policy.contains("compact")))
 }
 
 pub(super) fn unreadable(partition: &Partition, cause: impl std::fmt::Display) -> Problem {

@@ -234,15 +234,21 @@ impl<H: MirrorHost> Pass<'_, H> {
             return;
         }
         let status = steps::status(self.host, self.name).await;
-        let is_verified =
-            |id| PartitionStatus::find(&status, id).is_some_and(|it| it.verified_epoch.is_some());
         for (topic, partitions, harmless) in deleting {
-            if !partitions.into_iter().all(is_verified) {
+            // With the new policy, a leader would not check the remaining gaps for missed tombstones.
+            let ends_compaction = topic.configs.iter().any(|(name, value)| {
+                name == configs::CLEANUP_POLICY && value.as_ref().is_none_or(|it| !it.contains("compact"))
+            });
+            let is_confirmed = |id| {
+                PartitionStatus::find(&status, id)
+                    .is_some_and(|it| it.verified_epoch.is_some() && (it.is_caught_up || !ends_compaction))
+            };
+            if !partitions.into_iter().all(is_confirmed) {
                 let withheld = topic.configs.iter().filter(|change| !harmless.contains(change));
                 let names = Vec::from_iter(withheld.map(|(name, _)| name.as_str())).join(", ");
                 let name = &topic.source.name;
                 let message = format!(
-                    "The change of {names} of {name} waits until the source has confirmed its logs. A failover does not apply it."
+                    "The change of {names} of {name} waits until its copy is confirmed and has caught up. A failover does not apply it."
                 );
                 self.report(ProblemKind::Notice, name, message);
                 topic.configs = harmless;
