@@ -59,6 +59,11 @@ pub struct SourceConfig {
     pub is_default: bool,
 }
 
+/// Whether a value of `cleanup.policy` enables compaction.
+pub fn compacts(policy: &str) -> bool {
+    policy.contains("compact")
+}
+
 /// Whether records could be lost or changed without this config.
 pub fn is_required(name: &str) -> bool {
     REQUIRED.contains(&name)
@@ -145,7 +150,7 @@ pub fn without_deletions(
         let new = value.clone().unwrap_or_else(|| effective_value(definition, &BTreeMap::new(), defaults).0);
         // Compaction must end at once, because the source keeps every record from now on. The empty policy
         // tells the leader that the source's log may still have gaps.
-        if name == CLEANUP_POLICY && old.contains("compact") && !new.contains("compact") {
+        if name == CLEANUP_POLICY && compacts(&old) && !compacts(&new) {
             return Some((name.clone(), Some(String::new())));
         }
         (!deletes_sooner(name, &new, &old)).then(|| change.clone())

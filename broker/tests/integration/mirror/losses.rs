@@ -214,15 +214,18 @@ fn the_first_copy_continues_in_a_new_epoch_of_the_same_leader() {
     await_copied(&target, source.node(leader), "t");
 }
 
-/// A source of three nodes with the compacted topic `t`, whose records have this age, and its leader.
-fn compacted_source(age_ms: i64, create_mirror: impl FnOnce(&RunningBroker)) -> (RunningCluster, usize) {
+/// Starts a throttled first copy of the compacted topic `t`, which the mirror has seen empty and whose records have
+/// this age. Returns the source, its leader and the target.
+fn start_first_copy(age_ms: i64) -> (RunningCluster, usize, Site) {
     let settings = ["offsets_topic_num_partitions=2", "low_space_bytes=1MiB", "log_cleaner_backoff_ms=50"];
-    let source = RunningCluster::start(3, &settings);
+    let (source, target) = (RunningCluster::start(3, &settings), Site::start(&[]));
     let configs = "--config cleanup.policy=compact --config max.compaction.lag.ms=1";
     run(source.node(1), &format!("topic create t --replication-factor 3 {configs}"));
     wait_until(|| partition(source.node(1), "t")["leader"].is_u64());
     let leader = partition(source.node(1), "t")["leader"].as_u64().expect("an id") as usize;
-    create_mirror(source.node(leader % 3 + 1));
+    create(&target, source.node(leader % 3 + 1), "--max-rate 20000");
+    await_copied(&target, source.node(leader % 3 + 1), "t");
+    run(&target, "mirror pause dr");
     let record = |key: &str, value: &str| {
         format!("{}\n", serde_json::json!({"key": key, "value": value, "timestamp": now_ms() - age_ms}))
     };
@@ -232,17 +235,6 @@ fn compacted_source(age_ms: i64, create_mirror: impl FnOnce(&RunningBroker)) -> 
     }
     brokerctl(source.node(1), "produce t --json-input", &record("hot", "latest"));
     wait_until(|| !run(source.node(1), "consume t").contains("superseded"));
-    (source, leader)
-}
-
-/// Starts a first copy, slowly, of a topic that the mirror has seen empty. Returns the source's leader too.
-fn start_first_copy(age_ms: i64) -> (RunningCluster, usize, Site) {
-    let target = Site::start(&[]);
-    let (source, leader) = compacted_source(age_ms, |source| {
-        create(&target, source, "--max-rate 20000");
-        await_copied(&target, source, "t");
-        run(&target, "mirror pause dr");
-    });
     run(&target, "mirror resume dr");
     await_mirror(&target, |mirror| mirror["topics"][0]["partitions"][0]["end_offset"].as_i64() > Some(0));
     (source, leader, target)

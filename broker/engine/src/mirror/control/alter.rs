@@ -9,6 +9,7 @@ use coord::metadata::decide::mirrors::{Command, Link, Outcome, Peer, alter_mirro
 use coord::metadata::mirror::{
     Definition, Mirror, Phase, Problem, ProblemKind, SourceLocation, Switch, summarize, topics_text,
 };
+use coord::mirror::configs::CLEANUP_POLICY;
 use coord::mirror::{ProducerIdMap, Selection};
 use futures::FutureExt;
 use futures::future::LocalBoxFuture;
@@ -277,7 +278,7 @@ async fn update<H: MirrorHost>(
 /// A failover keeps the empty policy of a copy whose change from `compact` to `delete` is withheld.
 fn empty_policy_warning(image: &MetadataImage, mirror: &Mirror) -> Option<String> {
     let topics = mirror.topics.keys().filter_map(|id| image.topic_by_id(*id));
-    let topics = topics.filter(|topic| topic.configs.get("cleanup.policy").is_some_and(|it| it.is_empty()));
+    let topics = topics.filter(|topic| topic.configs.get(CLEANUP_POLICY).is_some_and(|it| it.is_empty()));
     let names: Vec<_> = topics.map(|topic| &*topic.name).collect();
     (!names.is_empty()).then(|| {
         format!(

@@ -127,13 +127,12 @@ impl<H: MirrorHost> Fetcher<H> {
         if is_first || partition.caught_up_ms.get().is_none() {
             partition.caught_up_ms.set(Some(self.host.wall_clock_ms().0));
         }
-        if is_first {
-            let (now_ms, mut batches) = (self.host.wall_clock_ms().0, iter_batches(&data.records).flatten());
-            let oldest = batches.find(|batch| batch.record_count() > 0);
+        if is_first && let Some(now_ms) = partition.caught_up_ms.get() {
+            let oldest = iter_batches(&data.records).flatten().find(|batch| batch.record_count() > 0);
             let oldest_ms = oldest.map_or(0, |batch| batch.max_timestamp().clamp(0, now_ms));
             let (broker, epoch) = (self.leader, entry.source_epoch);
             partition.first_copy.set(Some(FirstCopy { broker, epoch, oldest_ms }));
-            // An empty log has reached any earlier end of the source, which says nothing about this copy.
+            // Discard the stale target, which the empty log may already have reached.
             self.entries.entry(data.id).and_modify(|entry| entry.target = None);
         } else if let Some(first) = partition.first_copy.get().filter(|_| self.link.has_replicas()) {
             let continued = first.continued_by(self.leader, entry.source_epoch);

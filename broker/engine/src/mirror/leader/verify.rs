@@ -10,7 +10,7 @@ use bytes::Bytes;
 use coord::metadata::mirror::{Problem, ProblemKind};
 use coord::mirror::batches::ConvertError;
 use coord::mirror::compare::{Verdict, compare};
-use coord::mirror::configs::CLEANUP_POLICY;
+use coord::mirror::configs::{CLEANUP_POLICY, compacts};
 use coord::planted::PlantedBug;
 use protocol::ErrorCode;
 use protocol::records::{BatchView, iter_batches};
@@ -247,7 +247,7 @@ async fn source_compacts(link: &Link, partition: &Partition) -> Result<bool, Pro
     let configs = link.source.topic_configs(vec![partition.topic.name.clone()]).await;
     let configs = configs.map_err(|error| Problem::new(ProblemKind::Source, "", error))?;
     let policy = configs.into_iter().flatten().flatten().find(|config| config.name == CLEANUP_POLICY);
-    Ok(policy.and_then(|policy| policy.value).is_some_and(|policy| policy.contains("compact")))
+    Ok(policy.and_then(|policy| policy.value).is_some_and(|policy| compacts(&policy)))
 }
 
 pub(super) fn unreadable(partition: &Partition, cause: impl std::fmt::Display) -> Problem {

@@ -237,7 +237,7 @@ impl<H: MirrorHost> Pass<'_, H> {
         for (topic, partitions, harmless) in deleting {
             // With the new policy, a leader would not check the remaining gaps for missed tombstones.
             let ends_compaction = topic.configs.iter().any(|(name, value)| {
-                name == configs::CLEANUP_POLICY && value.as_ref().is_none_or(|it| !it.contains("compact"))
+                name == configs::CLEANUP_POLICY && !value.as_deref().is_some_and(configs::compacts)
             });
             let is_confirmed = |id| {
                 PartitionStatus::find(&status, id)
