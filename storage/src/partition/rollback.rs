@@ -9,6 +9,7 @@ use protocol::records::BatchView;
 use super::log::PartitionLog;
 use super::state::LogFields;
 use crate::Offset;
+use crate::config::WriteAccess;
 use crate::disk::Disk;
 
 /// The offset to which a log may be truncated, although later records are committed.
@@ -44,6 +45,10 @@ impl RollbackPoint {
 impl LogFields {
     /// The offset below which records may be compacted or uploaded.
     pub(crate) fn irreversible_end(&self) -> Offset {
+        // At startup, the cleaner runs before a copy has its rollback offset.
+        if self.rollback.is_none() && self.config.access == WriteAccess::Copy {
+            return Offset::ZERO;
+        }
         let point = self.rollback.as_deref().filter(|point| self.high_watermark > point.offset);
         self.last_stable_offset().min(point.map_or(self.high_watermark, |point| point.stable_end))
     }

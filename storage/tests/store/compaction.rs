@@ -4,6 +4,7 @@ use crate::{harness::*, keyed::*};
 use protocol::records::{BatchBuilder, BatchOptions};
 use std::rc::Rc;
 use storage::clock::{MonotonicMs, ValidatedWallClockMs};
+use storage::config::WriteAccess;
 use storage::disk::{SimDisk, sim::SimOp};
 use storage::{ActiveProducer, LogConfig, Offset, PartitionLog, cleaner::CleanerConfig};
 
@@ -219,6 +220,19 @@ fn compact_and_delete_does_both() {
     assert_eq!(log.offsets().log_start_offset, Offset(0));
     run.pool.run_until(run.store.enforce_retention(ValidatedWallClockMs(NOW + 17_001 + 5_000))).unwrap();
     assert!(log.offsets().log_start_offset.0 >= 18, "{:?}", log.offsets());
+}
+
+#[test]
+fn a_copy_is_not_compacted_before_its_rollback_offset_is_known() {
+    let disk = SimDisk::new(9);
+    let mut run = open_compacted(&disk, compacted());
+    fill(&mut run, &mut KeyedModel::default(), 9, 100, 10);
+    run.shutdown();
+
+    let mut run = open_compacted(&disk, LogConfig { access: WriteAccess::Copy, ..compacted() });
+    assert!(run.clean(NOW).unwrap().is_none());
+    only_log(&run).set_rollback_offset(Some(Offset(i64::MAX)));
+    assert!(run.clean(NOW).unwrap().is_some());
 }
 
 #[test]
