@@ -31,6 +31,8 @@ impl LogState {
         log.producers = ProducerStates::from_entries(checkpoint.producers.iter().cloned());
         let undo = checkpoint.undo.iter().cloned().collect();
         log.transactions = Transactions::restore(&log.producers, undo, checkpoint.aborted.clone());
+        // A truncation's checkpoint may have undo entries that the high watermark passed during its planning.
+        log.set_high_watermark(checkpoint.high_watermark);
         log.check_invariants();
         if integrity.is_none() {
             log.assumed_gaps_below = end;

@@ -1,7 +1,9 @@
 //! Tests of log state transitions.
 
 use super::*;
+use crate::partition::transactions::UndoEntry;
 use crate::partition::write::truncate::Truncation;
+use crate::types::ProducerId;
 
 /// Batches of ten records and 100 bytes, one in each commit.
 fn batch(number: i64) -> AppendedBatch {
@@ -71,6 +73,16 @@ fn appends_continue_at_the_truncation_offset() {
     assert_eq!((state.log_end, state.high_watermark, state.size_bytes()), (Offset(10), Offset(10), 100));
     state.on_appended(&batch(1));
     assert_eq!((state.log_end, state.unwritten_bytes), (Offset(20), 100));
+}
+
+#[test]
+fn a_checkpoint_is_restored_without_the_undo_entries_below_its_high_watermark() {
+    let mut state = log(HighWatermarkMode::Replicated, 0);
+    let undo = vec![UndoEntry { offset: Offset(5), producer_id: ProducerId(1), before: None }];
+    let end = Offset(10);
+    let empty = PartitionCheckpoint::from_state(&state);
+    state.restore_checkpoint(&PartitionCheckpoint { flushed_end: end, high_watermark: end, undo, ..empty });
+    assert!(state.transactions.is_none());
 }
 
 #[test]
