@@ -173,7 +173,7 @@ impl World {
             if !image.is_active(node.id) {
                 return Some((None, format!("broker {} is fenced", node.id)));
             }
-            if node.machine.is_damaged() {
+            if node.machine.is_damaged() && !node.machine.has_hidden_corruption() {
                 return Some((None, format!("broker {} is not repaired", node.id)));
             }
         }

@@ -231,7 +231,8 @@ impl Oracle {
                 if !self.history_mut(id).is_rewound_in(epoch) =>
             {
                 let from = if restarts { Offset::ZERO } else { end };
-                if let Some(offset) = self.first_unsaved(id, from) {
+                // An unclean leader may resync before it starts to lead. The election has lost its missing tail.
+                if let Some(offset) = self.first_unsaved(id, from).filter(|_| !self.is_losing_tail(id)) {
                     self.fail(Some(id), format!("the record at {offset} is discarded, and was not saved"));
                 }
                 self.count(if restarts { "mirrored logs restarted" } else { "mirrored logs truncated" }, 1);

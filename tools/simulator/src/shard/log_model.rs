@@ -32,7 +32,6 @@ pub(crate) type LogModels = BTreeMap<TopicIdPartition, LogModel>;
 pub(crate) fn apply(models: &mut LogModels, event: &Event) {
     match event {
         Event::Created(id, content) => drop(models.insert(*id, LogModel::new(content))),
-        Event::Deleted(id) => drop(models.remove(id)),
         Event::Appended(id, batch) => update(models, id, |log| log.append(batch)),
         Event::Durable(id, end) => update(models, id, |log| log.make_durable(*end)),
         Event::Compacted(id, retained) => update(models, id, |log| log.on_compacted(retained)),

@@ -64,6 +64,8 @@ pub(crate) struct Machine {
     max_sync_us: u64,
     incarnation: Option<Incarnation>,
     models: LogModels,
+    /// The last models of deleted logs. A crash may prevent the deletion.
+    deleted_models: LogModels,
     backup: Option<Backup>,
     /// See [`Disks`].
     damage_count: Rc<Cell<u64>>,
@@ -142,6 +144,7 @@ impl Machine {
             incarnation: None,
             bucket: None,
             models: LogModels::new(),
+            deleted_models: LogModels::new(),
             backup: None,
             damage_count: Rc::default(),
             is_disk_failing: false,
@@ -303,6 +306,9 @@ impl Machine {
     /// a failure that no fault explains, becomes a violation.
     pub(crate) fn next_event(&mut self) -> Option<Event> {
         let event = self.incarnation.as_ref()?.shard.events.pop()?;
+        if let Event::Deleted(id) = &event {
+            self.deleted_models.extend(self.models.remove_entry(id));
+        }
         log_model::apply(&mut self.models, &event);
         Some(match event {
             Event::Opened(found) => {
@@ -362,6 +368,7 @@ impl Machine {
             if self.is_damaged() {
                 // Reading the log now would reveal the damage to the broker. The scrub checks it after the
                 // repair.
+                let model = model.or(self.deleted_models.get(&id).filter(|_| !is_loading));
                 let assumed = model.map(|model| model.appended.within(content.start(), content.end()));
                 self.models.insert(id, LogModel::new(&assumed.unwrap_or(content)));
                 continue;
@@ -430,6 +437,7 @@ impl Machine {
             log_config: self.log_config.clone(),
             incarnation: None,
             models: self.models.clone(),
+            deleted_models: self.deleted_models.clone(),
             backup: None,
             damage_count: Rc::default(),
             ..*self
@@ -458,6 +466,11 @@ impl Machine {
     /// Whether files were damaged, and the logs have not been found intact since.
     pub(crate) fn is_damaged(&self) -> bool {
         self.damage_count.get() > 0
+    }
+
+    /// Whether an unsynced write hides a flipped bit, so that the broker cannot find it.
+    pub(crate) fn has_hidden_corruption(&self) -> bool {
+        self.disk.has_hidden_corruption()
     }
 
     /// See [`damage::damage_file`].
