@@ -534,14 +534,14 @@ fn a_truncation_reopens_no_transaction_whose_records_are_all_deleted() {
     }
 }
 
-#[test]
-fn a_truncation_reopens_no_transaction_whose_marker_is_missing() {
+/// A committed log whose marker at offset 1 is missing, and whose batch at offset 3 is `last`.
+fn log_with_missing_marker(last: BatchOptions) -> (Run, PartitionLog<SimDisk>) {
     let (disk, spec) = (SimDisk::new(1), replicated(small_log_config()));
     let (mut run, log) = open(&disk, &spec);
     produce(&log, data(7, 0, 0, true), 1).unwrap();
     end_txn(&log, (7, 1), true, 3, TXN_V2).unwrap();
-    for _ in 0..2 {
-        produce(&log, BatchOptions::default(), 1).unwrap();
+    for options in [BatchOptions::default(), last] {
+        produce(&log, options, 1).unwrap();
     }
     all_durable(&mut run);
     log.advance_high_watermark(Offset(4));
@@ -561,8 +561,21 @@ fn a_truncation_reopens_no_transaction_whose_marker_is_missing() {
     run.pool.run_until(run.store.repair(&log, &EmptyPeer)).unwrap();
     assert_eq!(log.damage().missing[0], Offset(1)..Offset(2));
     log.advance_high_watermark(Offset(4));
-    run.pool.run_until(run.store.truncate_to(&spec.id(), Offset(3))).unwrap();
+    (run, log)
+}
+
+#[test]
+fn a_truncation_reopens_no_transaction_whose_marker_is_missing() {
+    let (mut run, log) = log_with_missing_marker(BatchOptions::default());
+    run.pool.run_until(run.store.truncate_to(&log.id(), Offset(3))).unwrap();
     assert_eq!(log.open_transaction(ProducerId(7)), None);
+}
+
+#[test]
+fn a_truncation_waits_for_the_missing_records_of_a_producer_whose_state_it_rebuilds() {
+    let (mut run, log) = log_with_missing_marker(data(7, 1, 0, true));
+    let truncated = run.pool.run_until(run.store.truncate_to(&log.id(), Offset(3)));
+    assert!(matches!(truncated, Err(storage::ReadError::Missing { first: Offset(1), .. })), "{truncated:?}");
 }
 
 #[test]
