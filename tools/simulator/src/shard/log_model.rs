@@ -19,7 +19,7 @@ pub(crate) struct LogModel {
     /// The number of truncations in this incarnation.
     pub truncations: u64,
     /// Whether a truncation is in progress, during which a crash may leave the old or the new state.
-    is_truncating: bool,
+    pub is_truncating: bool,
     /// The offset up to which the oracle has checked the exposed batches.
     pub checked_end: Offset,
     /// The last reported high watermark, with its leader epoch.

@@ -320,7 +320,11 @@ impl Machine {
                 Event::Violation(Some(id), format!("the coordinator of {id} cannot be loaded"))
             }
             Event::Read { id, request, from, truncations, result, aborted } => {
-                let model = self.models.get(&id).filter(|model| model.truncations == truncations);
+                // A truncation may put the offset out of range. A real client then retries with the leader.
+                let is_current = |model: &&LogModel| {
+                    model.truncations == truncations && !(model.is_truncating && result.is_err())
+                };
+                let model = self.models.get(&id).filter(is_current);
                 let result = model.map_or(Err(protocol::ErrorCode::NOT_LEADER_OR_FOLLOWER), |_| result);
                 // The model learns of compaction late, and never of that of chunks. The client checks those reads.
                 let is_local =
