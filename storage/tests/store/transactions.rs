@@ -576,6 +576,25 @@ fn a_truncation_waits_for_the_missing_records_of_a_producer_whose_state_it_rebui
     let (mut run, log) = log_with_missing_marker(data(7, 1, 0, true));
     let truncated = run.pool.run_until(run.store.truncate_to(&log.id(), Offset(3)));
     assert!(matches!(truncated, Err(storage::ReadError::Missing { first: Offset(1), .. })), "{truncated:?}");
+    log.advance_log_start(Offset(2)).unwrap();
+    run.pool.run_until(run.store.truncate_to(&log.id(), Offset(3))).unwrap();
+    assert_eq!(last_stable_offset(&log), 3);
+}
+
+#[test]
+fn a_truncation_waits_for_the_missing_marker_of_an_expired_producer() {
+    let (mut run, log) = log_with_missing_marker(data(8, 0, 0, true));
+    produce(&log, BatchOptions::default(), 1).unwrap();
+    all_durable(&mut run);
+    log.advance_high_watermark(Offset(5));
+    run.store.set_producer_expiration(100);
+    for ms in [0, 1_000] {
+        run.pool.run_until(run.store.tick(MonotonicMs(NOW + ms), ValidatedWallClockMs(NOW))).unwrap();
+        run.pool.run_until(run.store.enforce_retention(ValidatedWallClockMs(NOW))).unwrap();
+    }
+    assert_eq!(producer(&log, 7), None);
+    let truncated = run.pool.run_until(run.store.truncate_to(&log.id(), Offset(4)));
+    assert!(matches!(truncated, Err(storage::ReadError::Missing { first: Offset(1), .. })), "{truncated:?}");
 }
 
 #[test]

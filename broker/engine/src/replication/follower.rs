@@ -177,7 +177,9 @@ async fn handle_append<H: Host>(
             ReplicaEvent::Received { from, append, batches: &spans, outcome: &outcome },
         );
         let AppendOutcome::Diverged { common_end } = outcome else { break outcome };
-        if let Err(error) = truncate_divergent_tail(host, hosted, common_end, &mut effects).await {
+        let truncated =
+            truncate_divergent_tail(host, hosted, common_end, *consumer_start_offset, &mut effects);
+        if let Err(error) = truncated.await {
             return fail_replica(host, hosted, error);
         }
     };
@@ -246,13 +248,20 @@ async fn truncate_divergent_tail<H: Host>(
     host: &Rc<H>,
     hosted: &HostedReplica<H::Disk>,
     common_end: Offset,
+    leader_start: Offset,
     effects: &mut Vec<Effect>,
 ) -> Result<(), ReadError> {
     let floor = hosted.replica.borrow().log().start();
     // A mirror's resync may have removed the records that superseded earlier ones, which the leader still has.
     // The log does not know how far the compaction of the replica that it has copied had reached.
     let common_end = if hosted.log.may_be_compacted_beyond(floor) { floor } else { common_end };
-    let truncate = async || host.store().truncate_to_last_batch(&hosted.id, floor, common_end).await;
+    let truncate = async || {
+        // Missing records may block the truncation, and no repair finds those that the leader has deleted.
+        if !hosted.log.damage().missing.is_empty() {
+            hosted.log.advance_log_start(release::permitted_start(hosted, leader_start.min(common_end)))?;
+        }
+        host.store().truncate_to_last_batch(&hosted.id, floor, common_end).await
+    };
     hosted.divergent_from.set(Some(common_end));
     let truncated = retry_while_blocked(host, hosted, truncate).await;
     hosted.divergent_from.set(None);

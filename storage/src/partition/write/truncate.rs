@@ -431,13 +431,24 @@ impl<D: Disk> LogInner<D> {
             // After an unclean election, rebuild the state, because markers below the high watermark have no
             // undo entries. Damage may have removed a marker from the segments, so unaffected entries stay.
             let before = std::mem::take(&mut producers);
+            // A marker may be among the missing records, and a repair does not rebuild this state.
+            let check_complete = || {
+                let state = self.state.borrow();
+                state.check_not_missing(state.log_start..to)
+            };
             let mut affected = before.entries().filter(|entry| entry.last_offset >= to);
             if affected.any(|entry| entry.coordinator_epoch.is_some() || entry.transaction_start.is_some()) {
-                // Their markers may be among the missing records, and a repair does not rebuild this state.
-                let state = self.state.borrow();
-                state.check_not_missing(state.log_start..to)?;
+                check_complete()?;
             }
             self.replay_producers(&mut producers, |_| true, segments).await?;
+            // The replay also restores expired producers.
+            let is_expired = |id| before.get(id).is_none();
+            if producers
+                .entries()
+                .any(|entry| entry.transaction_start.is_some() && is_expired(entry.producer_id))
+            {
+                check_complete()?;
+            }
             for entry in before.entries().filter(|entry| entry.last_offset < to) {
                 producers.put(entry.clone());
             }
