@@ -173,7 +173,7 @@ impl World {
             if !image.is_active(node.id) {
                 return Some((None, format!("broker {} is fenced", node.id)));
             }
-            if node.machine.is_damaged() && !node.machine.has_hidden_corruption() {
+            if node.machine.is_damaged() && !node.machine.has_only_hidden_damage() {
                 return Some((None, format!("broker {} is not repaired", node.id)));
             }
         }

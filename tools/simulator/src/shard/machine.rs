@@ -322,7 +322,9 @@ impl Machine {
             Event::Read { id, request, from, truncations, result, aborted } => {
                 // A truncation may put the offset out of range. A real client then retries with the leader.
                 let is_current = |model: &&LogModel| {
-                    model.truncations == truncations && !(model.is_truncating && result.is_err())
+                    model.truncations == truncations
+                        && !(model.is_truncating
+                            && matches!(result, Err(protocol::ErrorCode::OFFSET_OUT_OF_RANGE)))
                 };
                 let model = self.models.get(&id).filter(is_current);
                 let result = model.map_or(Err(protocol::ErrorCode::NOT_LEADER_OR_FOLLOWER), |_| result);
@@ -472,9 +474,10 @@ impl Machine {
         self.damage_count.get() > 0
     }
 
-    /// Whether an unsynced write hides a flipped bit, so that the broker cannot find it.
-    pub(crate) fn has_hidden_corruption(&self) -> bool {
-        self.disk.has_hidden_corruption()
+    /// Whether the broker knows of no damage, and an unsynced write hides a flipped bit from it.
+    pub(crate) fn has_only_hidden_damage(&self) -> bool {
+        let mut logs = self.log_ids().into_iter().filter_map(|id| self.log(id));
+        self.disk.has_hidden_corruption() && !logs.any(|log| log.is_damaged())
     }
 
     /// See [`damage::damage_file`].
