@@ -2,6 +2,7 @@
 
 use super::accidents::await_unhealthy;
 use super::commands::{assert_has, mirrored_pair};
+use super::sync::await_pass;
 use super::*;
 use crate::harness::brokerctl::{numbers, replicas};
 use crate::harness::cluster::RunningCluster;
@@ -184,6 +185,24 @@ fn a_lagging_copy_notices_a_missed_tombstone_after_the_source_has_stopped_compac
     assert_has(&await_problem(&target, "notice"), &["cleanup.policy of t waits"]);
     run(&target, "mirror update dr --max-rate 0");
     assert_has(&await_unhealthy(&target, "diverged"), &["missed tombstones"]);
+}
+
+#[test]
+fn a_promotion_applies_a_policy_that_was_withheld_from_a_lagging_copy() {
+    let (source, target) = Site::pair();
+    run(&source, "topic create t --config cleanup.policy=compact");
+    create(&target, &source, "--max-rate 5000");
+    await_copied(&target, &source, "t");
+    for key in 0..40 {
+        brokerctl(&source, "produce t -K :", &format!("{key}:{}\n", "v".repeat(50_000)));
+    }
+    // The copy must lag by a few seconds, which it does by the second pass.
+    await_pass(&target, &source, "first");
+    run(&source, "topic alter t --set cleanup.policy=delete");
+    assert_has(&await_problem(&target, "notice"), &["cleanup.policy of t waits"]);
+    run(&target, "mirror update dr --max-rate 0");
+    run(&target, "mirror promote dr --wait 45");
+    assert_has(&run(&target, "topic describe t"), &["cleanup.policy = delete"]);
 }
 
 #[test]

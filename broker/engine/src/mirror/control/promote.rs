@@ -105,6 +105,10 @@ impl<H: MirrorHost> Driver<H> {
         self.check_schemas(passes)?;
         let pending = PendingCut::new(cut, &before, &before);
         let topics = self.await_copied(&pending, passes).await.map_err(waiting)?;
+        // The next pass applies them, now that the logs are complete.
+        if passes.sync.withholds_configs {
+            return Err(waiting("changes of topic configs are not applied yet"));
+        }
         // A topic that has just been linked is not fenced.
         if topics.keys().eq(before.topics.keys()) {
             self.advance(Progress::Promoted(topics, pending.cut)).await;

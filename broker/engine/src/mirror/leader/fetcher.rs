@@ -145,6 +145,9 @@ pub(super) struct Fetcher<H> {
     /// The earliest `retry_ms` of the waiting entries.
     pub next_retry_ms: Option<MonotonicMs>,
     next_sweep_ms: MonotonicMs,
+    /// The wall-clock times of the latest response, and of the latest one that is processed.
+    received_ms: i64,
+    processed_ms: i64,
     /// The bytes of the current window.
     pub window_bytes: usize,
     /// The uncommitted log ends after the previous window.
@@ -161,6 +164,8 @@ pub(super) fn start<H: MirrorHost>(host: &Rc<H>, link: &Rc<Link>, leader: i32) -
         active: 0,
         next_retry_ms: None,
         next_sweep_ms: host.now_ms(),
+        received_ms: host.wall_clock_ms().0,
+        processed_ms: host.wall_clock_ms().0,
         window_bytes: 0,
         window_ends: Vec::new(),
     };
@@ -217,7 +222,7 @@ impl<H: MirrorHost> Fetcher<H> {
                 Ok(partitions) => {
                     reserved.set(partitions.iter().map(|data| data.records.len()).sum());
                     link.limiter.consume(reserved.bytes);
-                    held = reserved;
+                    (held, self.received_ms) = (reserved, host.wall_clock_ms().0);
                     self.sweep();
                     fetched = partitions;
                     fetched.retain(|data| self.accept(data));
@@ -313,6 +318,7 @@ impl<H: MirrorHost> Fetcher<H> {
             self.await_replication().await;
         }
         self.append_all(fetched).await;
+        self.processed_ms = self.received_ms;
         if self.next_retry_ms.is_some_and(|retry_ms| retry_ms <= self.host.now_ms()) {
             self.admit().await;
         }
@@ -340,7 +346,7 @@ impl<H: MirrorHost> Fetcher<H> {
 
     /// Once per tick, drops the reassigned partitions, and notes that the others are in contact.
     fn sweep(&mut self) {
-        let (now_ms, wall_clock_ms) = (self.host.now_ms(), self.host.wall_clock_ms().0);
+        let now_ms = self.host.now_ms();
         if now_ms < self.next_sweep_ms {
             return;
         }
@@ -359,11 +365,13 @@ impl<H: MirrorHost> Fetcher<H> {
                 // A local leader change may drop uncommitted records, and a first copy has no earlier progress.
                 let log = partition.first_copy.get().and_then(|_| self.host.store().partition(&partition.id));
                 let copied = log.map_or(entry.end, |log| log.offsets().high_watermark);
-                if let Some((_, seen_ms)) = entry.target.take_if(|(end, _)| *end <= copied) {
+                let latest = partition.source_end.get().map(|end| (end, self.processed_ms));
+                let is_reached = |(end, _): &(Offset, i64)| *end <= copied;
+                if let Some((_, seen_ms)) = [latest, entry.target].into_iter().flatten().find(is_reached) {
                     partition.caught_up_ms.set(Some(seen_ms));
                     partition.first_copy.set(None);
                 }
-                entry.target = entry.target.or(partition.source_end.get().map(|end| (end, wall_clock_ms)));
+                entry.target = [entry.target, latest].into_iter().flatten().find(|it| !is_reached(it));
             }
         }
         for id in reassigned {

@@ -56,6 +56,8 @@ pub(super) struct Partition {
     pub caught_up_ms: Cell<Option<i64>>,
     /// See [`MirrorPartition::first_copy`].
     pub first_copy: Cell<Option<FirstCopy>>,
+    /// Whether the source is known to compact the topic, although the copy does not have that policy yet.
+    pub source_compacts: Cell<bool>,
     /// When a gap of compaction was recently copied with the largest lag, and that lag in milliseconds.
     pub gap_lag: Cell<Option<(MonotonicMs, i64)>>,
     /// When the source was last found to have deleted records that were not copied.
@@ -86,6 +88,7 @@ impl Partition {
             contact_ms: Cell::default(),
             caught_up_ms: Cell::default(),
             first_copy: Cell::default(),
+            source_compacts: Cell::default(),
             gap_lag: Cell::default(),
             missed_ms: Cell::default(),
             divergence: RefCell::default(),
@@ -180,7 +183,7 @@ impl Partition {
     /// records the copy has. The source's configs arrive later than its records, so this is checked repeatedly.
     pub(super) fn missed_tombstones(&self, host: &impl MirrorHost) -> Option<Divergence> {
         let (lag_ms, config) = (self.recent_gap_lag_ms(host)?, host.store().partition(&self.id)?.config());
-        let is_too_late = may_be_compacted(&config)
+        let is_too_late = (may_be_compacted(&config) || self.source_compacts.get())
             && !config.planted.has(PlantedBug::MissedTombstonesIgnored)
             && lag_ms > config.delete_retention_ms.max(ticks_ms(host, COMPACTION_LAG_TICKS_MIN));
         is_too_late.then_some(Divergence::MissedTombstones(config.delete_retention_ms))

@@ -127,6 +127,7 @@ fn prepare(host: &impl MirrorHost, entry: &mut Entry) -> Result<Option<LeaderEpo
         return Err(partition.append_problem("it is waiting for its in-sync replicas").into());
     }
     (entry.end, entry.is_epoch_confirmed) = (offsets.log_end_offset, false);
+    partition.source_compacts.update(|is_known| is_known && !log.log().config().cleanup_compact);
     if partition.gap_end.get().is_none() {
         partition.gap_end.set(Some(entry.end));
     }
@@ -182,8 +183,7 @@ pub(super) async fn confirm<H: MirrorHost>(
     }
     let log = partition.log(host)?.log().clone();
     let log_start = log.offsets().log_start_offset;
-    let is_compacted = may_be_compacted(&log.config())
-        || skips_last_record(data, end) && source_compacts(link, partition).await?;
+    let is_compacted = may_be_compacted(&log.config()) || partition.source_compacts.get();
     let unreadable = |error| unreadable(partition, ConvertError::Unreadable { offset: last_offset.0, error });
     let (mut source, mut reaches_end) = (None, false);
     let mut batches = iter_batches(&data.records).allow_truncated_tail();
@@ -229,24 +229,24 @@ pub(super) async fn confirm<H: MirrorHost>(
         }
         (local, _) => !is_compacted && local.is_some_and(|local| local.record_count() > 0),
     };
+    if is_different && !is_compacted && source_compacts(link, partition).await? {
+        partition.source_compacts.set(true);
+        return Err(Failure::Retry(None));
+    }
     match is_different {
         true => Err(Failure::diverged(format!("the source and the copy differ at offset {offset}"))),
         false => Ok(Confirmation::Confirmed),
     }
 }
 
-/// Whether a response may lack the record before `end`, although it reaches further.
-fn skips_last_record(data: &FetchedPartition, end: Offset) -> bool {
-    let mut batches = iter_batches(&data.records).map_while(Result::ok);
-    let first = batches.find(|batch| batch.next_offset() >= end.0);
-    first.is_some_and(|batch| batch.base_offset() >= end.0 || batch.lacks_records())
-}
-
 /// A copy gets the policy `compact` only after its log is confirmed, so the source must be asked.
 async fn source_compacts(link: &Link, partition: &Partition) -> Result<bool, Problem> {
     let configs = link.source.topic_configs(vec![partition.topic.name.clone()]).await;
-    let configs = configs.map_err(|error| Problem::new(ProblemKind::Source, "", error))?;
-    let policy = configs.into_iter().flatten().flatten().find(|config| config.name == CLEANUP_POLICY);
+    let mut configs = configs.map_err(|error| Problem::new(ProblemKind::Source, "", error))?;
+    let configs = configs.pop().unwrap_or(Err(ErrorCode::UNKNOWN_SERVER_ERROR));
+    let configs =
+        configs.map_err(|code| unreadable(partition, format!("cannot describe its configs: {code}")))?;
+    let policy = configs.into_iter().find(|config| config.name == CLEANUP_POLICY);
     Ok(policy.and_then(|policy| policy.value).is_some_and(|policy| compacts(&policy)))
 }
 

@@ -53,6 +53,8 @@ pub(super) struct Sync {
     schemas: schemas::Follower,
     /// Whether the latest complete pass could not import all schemas.
     pub lacks_schemas: bool,
+    /// Whether the latest pass has withheld a change of a topic's configs.
+    pub withholds_configs: bool,
 }
 
 /// One pass over a mirror, or over a definition that is being checked.
@@ -134,6 +136,7 @@ impl Sync {
         }
         let live: BTreeSet<_> =
             survey.linked.iter().chain(&survey.new).map(|topic| topic.source.id).collect();
+        self.withholds_configs = pass.withhold_deletions(&mut survey.linked).await;
         pass.follow_topics(survey).await;
         pass.follow_quotas().await?;
         pass.compare_users().await?;

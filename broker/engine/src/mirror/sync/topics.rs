@@ -217,8 +217,9 @@ impl<H: MirrorHost> Pass<'_, H> {
     }
 
     /// Withholds the configs that delete records until the source has confirmed a copy's logs. A source that was
-    /// restored has older configs too, and the copy may hold records that it has lost.
-    async fn withhold_deletions(&mut self, topics: &mut [Surveyed<'_>]) {
+    /// restored has older configs too, and the copy may hold records that it has lost. Returns whether any
+    /// is withheld.
+    pub(super) async fn withhold_deletions(&mut self, topics: &mut [Surveyed<'_>]) -> bool {
         let (image, mut deleting) = (self.host.image(), Vec::new());
         for topic in topics.iter_mut().filter(|topic| !topic.configs.is_empty()) {
             let Some(local) = image.topic(&topic.source.name) else { continue };
@@ -231,9 +232,9 @@ impl<H: MirrorHost> Pass<'_, H> {
         }
         drop(image);
         if deleting.is_empty() {
-            return;
+            return false;
         }
-        let status = steps::status(self.host, self.name).await;
+        let (status, mut is_withheld) = (steps::status(self.host, self.name).await, false);
         for (topic, partitions, harmless) in deleting {
             // With the new policy, a leader would not check the remaining gaps for missed tombstones.
             let ends_compaction = topic.configs.iter().any(|(name, value)| {
@@ -251,13 +252,13 @@ impl<H: MirrorHost> Pass<'_, H> {
                     "The change of {names} of {name} waits until its copy is confirmed and has caught up. A failover does not apply it."
                 );
                 self.report(ProblemKind::Notice, name, message);
-                topic.configs = harmless;
+                (topic.configs, is_withheld) = (harmless, true);
             }
         }
+        is_withheld
     }
 
-    pub(super) async fn follow_topics(&mut self, mut survey: Survey<'_>) {
-        self.withhold_deletions(&mut survey.linked).await;
+    pub(super) async fn follow_topics(&mut self, survey: Survey<'_>) {
         self.create(&survey.new).await;
         self.grow(&survey.linked).await;
         let changed = survey.linked.into_iter().filter(|topic| !topic.configs.is_empty());
