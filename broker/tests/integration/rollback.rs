@@ -44,13 +44,13 @@ fn start_the_others(cluster: &mut RunningCluster) {
     [RESTORED, BEHIND].into_iter().for_each(|id| cluster.wait_until_ready(id));
 }
 
-/// Kills the intact node, and starts the others in its term or a later one. Entries of an earlier term would
-/// reveal the loss before a snapshot is sent.
-fn replace_the_intact_voter(cluster: &mut RunningCluster) {
+/// Stops the intact node, and starts the others in its term or a later one. Entries of an earlier term would
+/// reveal the loss before a snapshot is sent, and a frozen leader of a later term would make the others stop.
+fn replace_the_intact_voter(cluster: &mut RunningCluster, stop: fn(&mut RunningCluster)) {
     let term =
         |cluster: &RunningCluster, id| cluster.node(id).metric("kafka_server_raft_metrics_current_epoch");
     let intact_term = term(cluster, INTACT);
-    cluster.kill(INTACT);
+    stop(cluster);
     start_the_others(cluster);
     while term(cluster, BEHIND) < intact_term {
         [RESTORED, BEHIND].into_iter().for_each(|id| cluster.kill(id));
@@ -139,7 +139,7 @@ fn the_intact_voter_reports_the_loss_and_a_recovery_brings_its_topics_back() {
 #[test]
 fn the_intact_voter_rejects_a_snapshot_that_lacks_its_topics() {
     let mut cluster = roll_back();
-    replace_the_intact_voter(&mut cluster);
+    replace_the_intact_voter(&mut cluster, |cluster| cluster.kill(INTACT));
     create(&cluster, BEHIND, "other");
     compact_metadata(&cluster, "other");
     cluster.launch(INTACT);
@@ -153,7 +153,7 @@ fn the_intact_voter_rejects_a_snapshot_that_has_all_its_topics_but_another_histo
     let mut cluster = roll_back_over(|cluster| {
         brokerctl(cluster.node(INTACT), "config set group lost share.auto.offset.reset=earliest", "");
     });
-    replace_the_intact_voter(&mut cluster);
+    replace_the_intact_voter(&mut cluster, |cluster| cluster.kill(INTACT));
     create(&cluster, BEHIND, "other");
     compact_metadata(&cluster, "other");
     cluster.launch(INTACT);
@@ -164,8 +164,7 @@ fn the_intact_voter_rejects_a_snapshot_that_has_all_its_topics_but_another_histo
 #[test]
 fn a_serving_broker_stops_when_it_detects_a_diverged_history() {
     let mut cluster = roll_back();
-    cluster.node(INTACT).suspend();
-    start_the_others(&mut cluster);
+    replace_the_intact_voter(&mut cluster, |cluster| cluster.node(INTACT).suspend());
     // Until it is fenced, the frozen broker may become the new topic's leader.
     let has_fenced_it = |id| cluster.log(id).contains(&format!("fencing broker broker={INTACT} "));
     wait_until(|| has_fenced_it(RESTORED) || has_fenced_it(BEHIND));
