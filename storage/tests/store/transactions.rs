@@ -448,6 +448,34 @@ fn indexes(disk: &SimDisk) -> Vec<std::path::PathBuf> {
 }
 
 #[test]
+fn damage_is_detected_in_an_index_that_was_written_after_the_last_checkpoint() {
+    let spec = spec(0, &Rc::new(small_segments()));
+    let prepare = |disk: &SimDisk| {
+        let (mut run, log) = open(disk, &spec);
+        fill_with_aborted(&mut run, &log, 20);
+        run
+    };
+    let disk = SimDisk::new(1);
+    let (mut run, from) = (prepare(&disk), disk.operations());
+    run.pool.run_until(run.store.flush()).unwrap();
+    for at in from + 1..=disk.operations() {
+        let disk = SimDisk::new(1);
+        let mut run = prepare(&disk);
+        disk.crash_at(at);
+        drop(run.pool.run_until(run.store.flush()));
+        drop(run);
+        let disk = disk.crash(Survival::Everything, at);
+        open(&disk, &spec).0.shutdown();
+        // The last byte of the first entry's producer id.
+        indexes(&disk).iter().for_each(|index| disk.corrupt(index, 9, 8));
+        let (mut run, log) = open(&disk, &spec);
+        let aborted = run.pool.run_until(log.aborted_transactions(Offset(0), &mut read_until(220))).unwrap();
+        let producers = Vec::from_iter(aborted.iter().map(|aborted| aborted.producer_id.0));
+        assert_eq!(producers, [7; 10], "operation {at}");
+    }
+}
+
+#[test]
 fn closed_segments_index_aborted_transactions_and_damaged_indexes_are_rebuilt() {
     let disk = SimDisk::new(1);
     let spec = spec(0, &Rc::new(small_segments()));

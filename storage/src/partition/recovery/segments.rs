@@ -225,6 +225,9 @@ impl<D: Disk> LogInner<D> {
                     name.display()
                 )));
             }
+            if forbids_gaps {
+                self.state.borrow_mut().restore_txn_index_checksum();
+            }
             self.state.borrow_mut().add_recovered_segment(segment);
             self.update_findings(|findings| findings.unsynced.push(segment.base_offset));
             let (bytes, complete) =

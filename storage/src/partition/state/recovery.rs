@@ -2,6 +2,7 @@
 //! journal.
 
 use super::LogState;
+use crate::partition::aborted;
 use crate::partition::index::{IndexedBatch, SegmentIndex};
 use crate::partition::leader_epoch::{EpochEntry, LeaderEpochCache};
 use crate::partition::producer_state::{ProducerBatch, ProducerStates};
@@ -58,6 +59,16 @@ impl LogState {
         log.log_start = log.log_start.max(log.segments[0].base_offset);
         log.check_invariants();
         self.on_segments_changed();
+    }
+
+    /// Restores the checksum of the active segment's transaction index, which was written after the checkpoint.
+    /// The index is trusted instead if the scan may have missed a marker.
+    pub(crate) fn restore_txn_index_checksum(&mut self) {
+        let is_complete = |active: &SegmentMeta| !active.is_corrupt && self.gaps_below <= active.base_offset;
+        if self.segments.last().is_some_and(|active| active.has_txn_index && is_complete(active)) {
+            let crc = aborted::checksum(&self.aborted_below(self.written_end));
+            self.log.segments.last_mut().expect("checked above").txn_index_crc = crc;
+        }
     }
 
     /// Adds a segment that is newer than the checkpoint. It counts as empty until it is scanned.
