@@ -97,6 +97,14 @@ impl History {
         expected == Some(batch) || is_skipped || expected.is_some_and(is_valid_compaction)
     }
 
+    /// The offset of the committed batch with this producer id and sequence, if compaction may have removed it.
+    pub(crate) fn compactable_batch(&self, sequence: (i64, i32)) -> Option<Offset> {
+        let is_it =
+            |batch: &&StoredBatch| (batch.view().producer_id(), batch.view().base_sequence()) == sequence;
+        let batch = self.committed.iter().find(is_it)?;
+        self.compaction.as_ref()?.is_valid_compaction(batch, None).then_some(batch.span.base_offset)
+    }
+
     /// The first committed batch from `offset` on that is missing or different in `content`.
     pub(crate) fn first_missing<'a>(
         &'a self,

@@ -157,6 +157,13 @@ impl Producer {
         match outcome {
             Ok(base_offset) => self.on_acknowledged(index, *base_offset, env),
             Err(code) if index == 0 && *code == ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER => {
+                // As in Kafka, a replica that has copied a compacted log cannot recognize every retry.
+                let sequence = (self.producer_id, self.batches[0].base_sequence);
+                let history = self.partition.and_then(|id| env.oracle.history(id));
+                if let Some(base_offset) = history.and_then(|history| history.compactable_batch(sequence)) {
+                    self.on_acknowledged(0, base_offset, env);
+                    return self.send(env);
+                }
                 // All earlier batches were acknowledged, so every leader must have them.
                 let text = format!(
                     "producer {} gets an out-of-order error for sequence {}",

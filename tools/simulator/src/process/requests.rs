@@ -165,6 +165,10 @@ impl Process {
         let validated = validate(batch, &ValidationLimits::default(), now_ms.0)
             .expect("simulated producers send valid batches");
         let leader_epoch = replica.leader_epoch();
+        // The clients were replaced after a rewind. A deposed sole leader would acknowledge and lose their records.
+        if env.is_outdated(id, leader_epoch) {
+            return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER);
+        }
         let context = AppendContext { leader_epoch, now_ms, origin: Origin::Client, transaction_version: 0 };
         let appended = replicas::append(&shard, &replica, batch, &validated, context, true);
         let appended = appended.map_err(|error| error.code())?;
