@@ -338,7 +338,11 @@ fn resyncing_partitions(
 
 /// Checks that the other cluster is the one that should accept producers.
 fn check_direction(own: Option<&Mirror>, name: &str, failback: &Failback) -> Result<(), CoordError> {
-    if own.map(|own| own.status.generation) != failback.own_generation {
+    // The peer's fence may arrive meanwhile, for the very switch that the failback has read.
+    let is_fenced_by_peer = own.is_some_and(|own| {
+        own.status.phase == Phase::Fenced && own.status.generation == failback.peer.generation
+    });
+    if own.map(|own| own.status.generation) != failback.own_generation && !is_fenced_by_peer {
         return invalid(format!("Mirror {name} has just been switched. Check its state, and try again."));
     }
     match own.map(|own| (own, &own.status)) {

@@ -39,7 +39,11 @@ impl Cluster {
     }
 
     fn fail_back(&mut self, generation: i64, peer_switch: PeerSwitch) -> Result<(), CoordError> {
-        self.alter(Command::Failback(Failback {
+        self.alter(self.prepare_failback(generation, peer_switch))
+    }
+
+    fn prepare_failback(&self, generation: i64, peer_switch: PeerSwitch) -> Command {
+        Command::Failback(Failback {
             own_generation: self.0.mirrors().get("dr").map(|mirror| mirror.status.generation),
             definition: Definition::selecting_all(),
             peer: peer(generation),
@@ -48,7 +52,7 @@ impl Cluster {
             partition_counts: [(PEER_TOPIC, 1)].into(),
             log_starts: [(TopicIdPartition::new(PEER_TOPIC, PartitionId(0)), Offset(4))].into(),
             copied: Vec::new(),
-        }))
+        })
     }
 
     fn state(&self) -> (Phase, Option<&str>) {
@@ -104,6 +108,16 @@ fn a_failback_needs_a_writable_peer_and_survives_a_delayed_fence() {
     east.fence(5).unwrap();
     assert_eq!(east.state(), (Phase::Mirroring, Some(ROLE_COPY)));
     assert!(east.alter(Command::Delete).is_err(), "the topic would stay read-only");
+}
+
+#[test]
+fn a_failback_is_overtaken_only_by_the_fence_of_a_later_switch() {
+    for (generation, phase) in [(5, Phase::Mirroring), (6, Phase::Fenced)] {
+        let mut east = Cluster::new();
+        let failback = east.prepare_failback(5, PeerSwitch::Stopped);
+        east.fence(generation).unwrap();
+        assert_eq!((east.alter(failback).is_ok(), east.state().0), (generation == 5, phase));
+    }
 }
 
 #[test]
