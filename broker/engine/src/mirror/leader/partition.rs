@@ -162,6 +162,11 @@ impl Partition {
         }
     }
 
+    /// Like [`may_be_compacted`], but also if only the source has that policy so far.
+    pub(super) fn may_be_compacted(&self, config: &LogConfig) -> bool {
+        may_be_compacted(config) || self.source_compacts.get()
+    }
+
     fn lag_ms(&self, host: &impl MirrorHost) -> Option<i64> {
         Some(host.wall_clock_ms().0 - self.caught_up_ms.get()?)
     }
@@ -183,7 +188,7 @@ impl Partition {
     /// records the copy has. The source's configs arrive later than its records, so this is checked repeatedly.
     pub(super) fn missed_tombstones(&self, host: &impl MirrorHost) -> Option<Divergence> {
         let (lag_ms, config) = (self.recent_gap_lag_ms(host)?, host.store().partition(&self.id)?.config());
-        let is_too_late = (may_be_compacted(&config) || self.source_compacts.get())
+        let is_too_late = self.may_be_compacted(&config)
             && !config.planted.has(PlantedBug::MissedTombstonesIgnored)
             && lag_ms > config.delete_retention_ms.max(ticks_ms(host, COMPACTION_LAG_TICKS_MIN));
         is_too_late.then_some(Divergence::MissedTombstones(config.delete_retention_ms))

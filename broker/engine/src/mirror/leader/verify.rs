@@ -18,7 +18,7 @@ use storage::{LeaderEpoch, Offset, TopicIdPartition};
 
 use super::fetcher::{Entry, Failure, Fetcher};
 use super::link::Link;
-use super::partition::{Partition, may_be_compacted};
+use super::partition::Partition;
 use crate::mirror::MirrorHost;
 use crate::mirror::source::FetchedPartition;
 
@@ -183,7 +183,7 @@ pub(super) async fn confirm<H: MirrorHost>(
     }
     let log = partition.log(host)?.log().clone();
     let log_start = log.offsets().log_start_offset;
-    let is_compacted = may_be_compacted(&log.config()) || partition.source_compacts.get();
+    let is_compacted = partition.may_be_compacted(&log.config());
     let unreadable = |error| unreadable(partition, ConvertError::Unreadable { offset: last_offset.0, error });
     let (mut source, mut reaches_end) = (None, false);
     let mut batches = iter_batches(&data.records).allow_truncated_tail();
