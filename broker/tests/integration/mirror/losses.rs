@@ -269,7 +269,8 @@ fn interrupt_first_copy(age_ms: i64) -> (RunningCluster, usize, Site) {
 /// Replicas compact independently, so the new leader may lack the tombstone of a value that the old one had.
 #[test]
 fn the_first_copy_of_a_compacted_log_does_not_continue_from_another_replica() {
-    let (source, node, target) = interrupt_first_copy(2 * 86_400_000);
+    // More than half of the default retention of tombstones.
+    let (source, node, target) = interrupt_first_copy(18 * 3_600_000);
     assert_has(&await_unhealthy(&target, "diverged"), &["missed tombstones"]);
     run(&target, "mirror update dr --max-rate 0");
     run(&target, "mirror resync dr --wait 45");

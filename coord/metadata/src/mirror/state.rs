@@ -191,7 +191,7 @@ pub enum Divergence {
     Records(String),
     /// Only copying the whole log again repairs this. The value is `delete.retention.ms`.
     #[error(
-        "the copy may have missed tombstones: it was behind for longer than delete.retention.ms ({0}), has lost its latest records, or the source's leader changed before it had caught up"
+        "the copy may have missed tombstones: it was behind for longer than half of delete.retention.ms ({0}), has lost its latest records, or the source's leader changed before it had caught up"
     )]
     MissedTombstones(i64),
 }

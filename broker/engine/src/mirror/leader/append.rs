@@ -125,11 +125,11 @@ impl<H: MirrorHost> Fetcher<H> {
         partition.source_end.set(Some(data.high_watermark).filter(|end| end.0 >= 0));
         let is_first = log.log().offsets().log_start_offset >= entry.end;
         if is_first || partition.caught_up_ms.get().is_none() {
-            partition.caught_up_ms.set(Some(self.host.wall_clock_ms().0));
+            partition.caught_up_ms.set(Some(self.received_ms));
         }
-        if is_first && let Some(now_ms) = partition.caught_up_ms.get() {
+        if is_first {
             let oldest = iter_batches(&data.records).flatten().find(|batch| batch.record_count() > 0);
-            let oldest_ms = oldest.map_or(0, |batch| batch.max_timestamp().clamp(0, now_ms));
+            let oldest_ms = oldest.map_or(0, |batch| batch.max_timestamp().min(self.received_ms).max(0));
             let (broker, epoch) = (self.leader, entry.source_epoch);
             partition.first_copy.set(Some(FirstCopy { broker, epoch, oldest_ms }));
             // Discard the stale target, which the empty log may already have reached.

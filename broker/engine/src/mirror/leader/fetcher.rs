@@ -145,8 +145,9 @@ pub(super) struct Fetcher<H> {
     /// The earliest `retry_ms` of the waiting entries.
     pub next_retry_ms: Option<MonotonicMs>,
     next_sweep_ms: MonotonicMs,
-    /// The wall-clock times of the latest response, and of the latest one that is processed.
-    received_ms: i64,
+    /// The wall-clock times of the latest response, and of the latest one that is processed. A delayed response
+    /// counts from the end of its request's wait.
+    pub received_ms: i64,
     processed_ms: i64,
     /// The bytes of the current window.
     pub window_bytes: usize,
@@ -212,6 +213,7 @@ impl<H: MirrorHost> Fetcher<H> {
             }
             let is_repeated = request.changed.is_empty();
             inbox.round_start_ms.set(Some(start_ms));
+            let due_ms = host.wall_clock_ms().0 + max_wait.as_millis() as i64;
             let processed = async {
                 self.process(std::mem::take(&mut fetched)).await;
                 held.set(0);
@@ -222,7 +224,7 @@ impl<H: MirrorHost> Fetcher<H> {
                 Ok(partitions) => {
                     reserved.set(partitions.iter().map(|data| data.records.len()).sum());
                     link.limiter.consume(reserved.bytes);
-                    (held, self.received_ms) = (reserved, host.wall_clock_ms().0);
+                    (held, self.received_ms) = (reserved, host.wall_clock_ms().0.min(due_ms));
                     self.sweep();
                     fetched = partitions;
                     fetched.retain(|data| self.accept(data));

@@ -188,9 +188,11 @@ impl Partition {
     /// records the copy has. The source's configs arrive later than its records, so this is checked repeatedly.
     pub(super) fn missed_tombstones(&self, host: &impl MirrorHost) -> Option<Divergence> {
         let (lag_ms, config) = (self.recent_gap_lag_ms(host)?, host.store().partition(&self.id)?.config());
+        // The retention counts from the start of a compaction pass, which may still serve the older records.
+        let limit_ms = (config.delete_retention_ms / 2).max(ticks_ms(host, COMPACTION_LAG_TICKS_MIN));
         let is_too_late = self.may_be_compacted(&config)
             && !config.planted.has(PlantedBug::MissedTombstonesIgnored)
-            && lag_ms > config.delete_retention_ms.max(ticks_ms(host, COMPACTION_LAG_TICKS_MIN));
+            && lag_ms > limit_ms;
         is_too_late.then_some(Divergence::MissedTombstones(config.delete_retention_ms))
     }
 
