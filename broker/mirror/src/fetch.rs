@@ -20,6 +20,7 @@ use protocol::messages::fetch::{FetchPartition, FetchRequest, FetchResponse, Fet
 use protocol::wire::Records;
 use storage::{Offset, PartitionId, TopicIdPartition};
 use tokio::sync::oneshot;
+use tokio::time::{Instant, sleep_until};
 
 use crate::clients::REQUEST_TIMEOUT;
 use crate::error::convert;
@@ -35,6 +36,9 @@ const TOPIC_IDS_VERSION: i16 = 13;
 const SESSIONLESS: i32 = -1;
 /// Limits a fetch whose response keeps arriving. A silent source is detected much sooner.
 const FETCH_TIMEOUT: Duration = Duration::from_secs(600);
+/// The minimum time between small fetches. Each costs both clusters a wakeup, and this one a commit.
+const SMALL_FETCH_INTERVAL: Duration = Duration::from_millis(3);
+const SMALL_FETCH_BYTES: usize = 256 << 10;
 
 type Positions = BTreeMap<TopicIdPartition, FetchPosition>;
 
@@ -54,6 +58,8 @@ struct Link {
     session: SessionState,
     /// How long the source ignores the connection because of a quota.
     throttle: Duration,
+    /// The earliest time of the next fetch, if the previous one was small.
+    next_fetch: Option<Instant>,
 }
 
 #[derive(Debug, Default)]
@@ -81,7 +87,14 @@ impl Session {
             FETCH_TIMEOUT,
             Box::new(move |clients| {
                 Box::pin(async move {
+                    if let Some(time) = link.next_fetch.filter(|time| *time > Instant::now()) {
+                        sleep_until(time).await;
+                    }
+                    let start = Instant::now();
                     let fetched = link.fetch(&clients.topics, &positions, &request).await.map_err(convert)?;
+                    let bytes = fetched.iter().map(|partition| partition.records.len()).sum();
+                    link.next_fetch =
+                        is_small(bytes, request.max_bytes).then(|| start + SMALL_FETCH_INTERVAL);
                     drop(sender.send((link, fetched)));
                     Ok(())
                 })
@@ -100,7 +113,8 @@ impl Session {
         self.worker.call(async move |clients, client| {
             let address = clients.topics.locate(client, leader).await?;
             let connection = Connection::open(client.transport(), client.config(), &address).await?;
-            Ok(Box::new(Link { connection, session: SessionState::default(), throttle: Duration::ZERO }))
+            let session = SessionState::default();
+            Ok(Box::new(Link { connection, session, throttle: Duration::ZERO, next_fetch: None }))
         })
     }
 }
@@ -271,6 +285,11 @@ impl Link {
     }
 }
 
+/// A response that may have been cut off by its limit is not small, so that a backlog is copied without pauses.
+fn is_small(bytes: usize, max_bytes: usize) -> bool {
+    bytes < SMALL_FETCH_BYTES.min(max_bytes / 2)
+}
+
 fn is_session_error(code: ErrorCode) -> bool {
     matches!(
         code,
@@ -297,6 +316,13 @@ mod tests {
         let listed = request.topics.iter().flat_map(|topic| &topic.partitions).map(|row| row.partition);
         let forgotten = request.forgotten_topics_data.iter().flat_map(|topic| topic.partitions.clone());
         (request.session_id, request.session_epoch, listed.collect(), forgotten.collect())
+    }
+
+    #[test]
+    fn a_response_that_may_leave_a_backlog_is_not_small() {
+        assert!(is_small(0, 16 << 10) && is_small(100 << 10, 1 << 20));
+        assert!(!is_small(9 << 10, 16 << 10), "the next batch may not have fitted");
+        assert!(!is_small(600 << 10, 32 << 20), "the source may limit a response to 1 MiB");
     }
 
     #[test]
