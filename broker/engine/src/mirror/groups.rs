@@ -63,8 +63,8 @@ pub(super) struct Copier {
 }
 
 impl Copier {
-    /// Writes the offsets that have changed, limited to the high watermarks in `status`. `advance` commits a step
-    /// of the mirror.
+    /// Writes the offsets that have changed, limited to the high watermarks in `status`, which is ordered by id.
+    /// `advance` commits a step of the mirror.
     pub(super) async fn copy<H: MirrorHost>(
         &mut self,
         host: &Rc<H>,
@@ -96,13 +96,9 @@ impl Copier {
                 .partition(id)
                 .is_some_and(|it| it.state == PartitionState::Copying && it.replaced_from.is_none())
         };
-        let ends: BTreeMap<_, _> = status
-            .iter()
-            .filter(|status| is_copying(status.id))
-            .map(|status| (status.id, status.high_watermark))
-            .collect();
+        let copied = |id| Some(PartitionStatus::find(status, id).filter(|_| is_copying(id))?.high_watermark);
         let is_unclamped = host.controller_config().planted.has(PlantedBug::CopiedOffsetsNotClamped);
-        let end = |id| if is_unclamped { Some(Offset(i64::MAX)) } else { ends.get(&id).copied() };
+        let end = |id| if is_unclamped { Some(Offset(i64::MAX)) } else { copied(id) };
         let mut groups = to_local(&mirror, &selection, &source_groups, &end);
         self.passes = (self.passes + 1) % FULL_PASS_INTERVAL;
         if self.passes == 0 {

@@ -33,16 +33,15 @@ pub async fn status<H: MirrorHost>(host: &Rc<H>, mirror: &str) -> Vec<PartitionS
     let (nodes, step) = (active_brokers(&**host), Step::Status(mirror.to_owned()));
     let reports = join_all(nodes.iter().map(|node| send(host, *node, 0, &step))).await;
     let (image, mut partitions) = (host.image(), Vec::new());
-    for (node, report) in nodes.into_iter().zip(reports) {
-        let is_leader =
-            |status: &PartitionStatus| image.partition(status.id).is_some_and(|state| state.leader == node);
-        for mut status in report.partitions.into_iter().filter(is_leader) {
+    for (node, mut report) in nodes.into_iter().zip(reports) {
+        report.partitions.retain_mut(|status| {
             // A missing file or route may affect only this node.
             if let Some(problem) = status.problem.as_mut().filter(|problem| problem.topic.is_empty()) {
                 problem.message = format!("broker {node}: {}", problem.message);
             }
-            partitions.push(status);
-        }
+            image.partition(status.id).is_some_and(|state| state.leader == node)
+        });
+        partitions.append(&mut report.partitions);
     }
     partitions.sort_by_key(|status| status.id);
     partitions
