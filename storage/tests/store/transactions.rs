@@ -7,8 +7,9 @@ use protocol::records::{
 use std::{collections::BTreeMap, ops::Range, rc::Rc};
 use storage::{
     ActiveProducer, AppendError, AppendOutcome, LogConfig, Offset, OpenTransaction, PartitionLog,
-    PartitionSpec, ProducerId,
+    PartitionSpec, ProducerId, StoreConfig,
     clock::{MonotonicMs, ValidatedWallClockMs, WallClockMs},
+    data_dir::FormatVersion,
     disk::{Disk, SimDisk, sim::Survival},
     journal::Durability,
     partition::{RecordSource, RepairFetch},
@@ -473,6 +474,25 @@ fn damage_is_detected_in_an_index_that_was_written_after_the_last_checkpoint() {
         let producers = Vec::from_iter(aborted.iter().map(|aborted| aborted.producer_id.0));
         assert_eq!(producers, [7; 10], "operation {at}");
     }
+}
+
+#[test]
+fn the_scrub_adds_a_checksum_to_an_index_of_format_1() {
+    let (disk, spec) = (SimDisk::new(1), spec(0, &Rc::new(small_segments())));
+    let config = StoreConfig { format_version: FormatVersion::V1, ..small_store_config(0, 1) };
+    let mut run = Run::open(&disk, config.clone(), vec![spec.clone()]).unwrap();
+    let log = run.log(&spec);
+    fill_with_aborted(&mut run, &log, 20);
+    run.shutdown();
+    let mut run = Run::open(&disk, config, vec![spec.clone()]).unwrap();
+    run.pool.run_until(run.store.set_format_version(FormatVersion::V2)).unwrap();
+    let log = run.log(&spec);
+    crate::repair::scrub(&mut run, &log);
+    run.shutdown();
+    indexes(&disk).iter().for_each(|index| disk.corrupt(index, 9, 8));
+    let (mut run, log) = open(&disk, &spec);
+    let aborted = run.pool.run_until(log.aborted_transactions(Offset(0), &mut read_until(220))).unwrap();
+    assert_eq!(Vec::from_iter(aborted.iter().map(|aborted| aborted.producer_id.0)), [7; 10]);
 }
 
 #[test]

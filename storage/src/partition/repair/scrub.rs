@@ -2,6 +2,7 @@
 
 use super::intact_batches::{IntactBatches, ScanItem};
 use crate::disk::Disk;
+use crate::partition::aborted;
 use crate::partition::error::ReadError;
 use crate::partition::log::PartitionLog;
 use crate::partition::segment::SegmentMeta;
@@ -98,7 +99,15 @@ impl<D: Disk> PartitionLog<D> {
                 // Loading rebuilds a damaged transaction index. If the rebuild needs a damaged segment,
                 // readers retry after that segment is repaired.
                 None if is_current() && is_closed && segment.has_txn_index => {
-                    drop(log.load_txn_index(&segment, offsets.end).await)
+                    let entries = log.load_txn_index(&segment, offsets.end).await;
+                    // An upgrade or a lost checkpoint leaves an index without a checksum.
+                    if let Some(entries) =
+                        entries.ok().filter(|_| segment.txn_index_crc.is_none() && is_current())
+                    {
+                        log.state.borrow_mut().update_segment(segment.base_offset, |meta| {
+                            meta.txn_index_crc = meta.txn_index_crc.or(aborted::checksum(&entries));
+                        });
+                    }
                 }
                 None => {}
             }
