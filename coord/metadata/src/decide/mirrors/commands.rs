@@ -106,7 +106,9 @@ pub(super) fn wrong_phase<T>(mirror: &Mirror, action: &str) -> Result<T, CoordEr
         Phase::Resuming => "It is unfencing the source after a canceled promotion.",
         Phase::Stopping(_) => "Wait until it has stopped.",
         Phase::Stopped(_) => "Its topics accept producers.",
-        Phase::Fenced => "The other cluster has taken over; 'brokerctl mirror failback' copies from it.",
+        Phase::Fenced => {
+            "The other cluster has taken over. After its promotion, retry in a few seconds; after a failover, 'brokerctl mirror failback' copies from it."
+        }
     };
     invalid(format!("Cannot {action} mirror {name}: it is {}. {advice}", phase.name()))
 }
