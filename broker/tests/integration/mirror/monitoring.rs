@@ -50,3 +50,14 @@ fn progress_and_an_unreachable_source_are_visible_everywhere() {
     source.restart();
     await_mirror(&target, |_| try_brokerctl(&target, "cluster --check", "").is_ok());
 }
+
+#[test]
+fn the_lag_stays_current_while_the_rate_allows_no_fetch() {
+    let (source, target) = Site::pair();
+    run(&source, "topic create t");
+    brokerctl(&source, "produce t", &format!("{}\n", "v".repeat(500_000)));
+    create(&target, &source, "--max-rate 1000");
+    await_copied(&target, &source, "t");
+    brokerctl(&source, "produce t", "1\n2\n3\n");
+    await_mirror(&target, |mirror| mirror["lag"] == 3);
+}

@@ -194,7 +194,9 @@ impl<H: MirrorHost> Fetcher<H> {
                     host.timeout(until_retry, inbox.added.wait()).await;
                 } else if !throttle.is_zero() {
                     host.sleep(throttle.min(tick)).await;
-                    self.sweep();
+                    if throttle >= tick {
+                        self.observe_ends().await;
+                    }
                 }
                 continue;
             }
@@ -344,6 +346,24 @@ impl<H: MirrorHost> Fetcher<H> {
             (entry.position.is_some() && offsets.high_watermark < entry.end).then_some((*id, entry.end))
         });
         (self.window_ends, self.window_bytes) = (uncommitted.collect(), 0);
+    }
+
+    /// Keeps the lag current while the rate allows no fetch.
+    async fn observe_ends(&mut self) {
+        let active = self.entries.iter().filter(|(_, entry)| entry.position.is_some());
+        let ids: Vec<_> = active.map(|(id, _)| *id).collect();
+        let ranges = match self.link.source.log_ranges(ids.clone()).await {
+            Ok(ranges) => ranges,
+            Err(error) => return self.fail_all(&ids, &error),
+        };
+        for (id, range) in ids.into_iter().zip(ranges) {
+            match (range, self.entries.get(&id).filter(|entry| entry.is_assigned())) {
+                (Ok(range), Some(entry)) => entry.partition.source_end.set(Some(range.high_watermark)),
+                (Ok(_), None) => {}
+                (Err(code), _) => self.reject(id, code),
+            }
+        }
+        self.sweep();
     }
 
     /// Once per tick, drops the reassigned partitions, and notes that the others are in contact.
