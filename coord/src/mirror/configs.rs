@@ -9,6 +9,7 @@ use crate::config::resolve::effective_value;
 use crate::config::{MIGRATION_SOURCE, MIRROR_ROLE, TopicDefaults, topic_config, validate_topic_configs};
 
 pub const CLEANUP_POLICY: &str = "cleanup.policy";
+pub const DELETE_RETENTION_MS: &str = "delete.retention.ms";
 
 /// These configs refer to brokers of the source cluster, or to another migration or mirror.
 const NOT_COPIED: [&str; 4] = [
@@ -32,7 +33,7 @@ const LOCAL_PREFIXES: [&str; 6] = [
 /// without them.
 const REQUIRED: [&str; 6] = [
     CLEANUP_POLICY,
-    "delete.retention.ms",
+    DELETE_RETENTION_MS,
     "message.timestamp.type",
     "min.compaction.lag.ms",
     "retention.bytes",
@@ -62,6 +63,11 @@ pub struct SourceConfig {
 /// Whether a value of `cleanup.policy` enables compaction.
 pub fn compacts(policy: &str) -> bool {
     policy.contains("compact")
+}
+
+/// Whether a topic with these overrides is compacted, or would be by a default.
+pub fn may_compact(overrides: &BTreeMap<String, String>) -> bool {
+    overrides.get(CLEANUP_POLICY).is_none_or(|policy| compacts(policy))
 }
 
 /// Whether records could be lost or changed without this config.
@@ -142,12 +148,11 @@ pub fn without_deletions(
     current: &BTreeMap<String, String>,
     defaults: &TopicDefaults,
 ) -> Vec<(String, Option<String>)> {
-    let harmless = |change @ (name, value): &(String, Option<String>)| {
-        let Some(definition) = topic_config(name).filter(|_| name != "delete.retention.ms") else {
+    let harmless = |change @ (name, _): &(String, Option<String>)| {
+        let Some((old, new)) = old_and_new(change, current, defaults).filter(|_| name != DELETE_RETENTION_MS)
+        else {
             return Some(change.clone());
         };
-        let old = effective_value(definition, current, defaults).0;
-        let new = value.clone().unwrap_or_else(|| effective_value(definition, &BTreeMap::new(), defaults).0);
         // Compaction must end at once, because the source keeps every record from now on. The empty policy
         // tells the leader that the source's log may still have gaps.
         if name == CLEANUP_POLICY && compacts(&old) && !compacts(&new) {
@@ -156,6 +161,28 @@ pub fn without_deletions(
         (!deletes_sooner(name, &new, &old)).then(|| change.clone())
     };
     changes.iter().filter_map(harmless).collect()
+}
+
+/// Whether `change` of the `current` overrides keeps tombstones for longer.
+pub fn retains_tombstones_longer(
+    change: &(String, Option<String>),
+    current: &BTreeMap<String, String>,
+    defaults: &TopicDefaults,
+) -> bool {
+    change.0 == DELETE_RETENTION_MS
+        && old_and_new(change, current, defaults)
+            .is_some_and(|(old, new)| deletes_sooner(&change.0, &old, &new))
+}
+
+/// A known config's effective values before and after a change.
+fn old_and_new(
+    (name, value): &(String, Option<String>),
+    current: &BTreeMap<String, String>,
+    defaults: &TopicDefaults,
+) -> Option<(String, String)> {
+    let definition = topic_config(name)?;
+    let new = value.clone().unwrap_or_else(|| effective_value(definition, &BTreeMap::new(), defaults).0);
+    Some((effective_value(definition, current, defaults).0, new))
 }
 
 /// The `min.insync.replicas` of a new copy, if the source's is stricter than this cluster's default. Producers
@@ -175,7 +202,7 @@ fn deletes_sooner(name: &str, new: &str, old: &str) -> bool {
     // Negative limits mean unlimited.
     let limit = |value: &str| value.trim().parse::<u64>().unwrap_or(u64::MAX);
     match name {
-        "retention.ms" | "retention.bytes" | "delete.retention.ms" | "min.compaction.lag.ms" => {
+        "retention.ms" | "retention.bytes" | DELETE_RETENTION_MS | "min.compaction.lag.ms" => {
             limit(new) < limit(old)
         }
         CLEANUP_POLICY => {

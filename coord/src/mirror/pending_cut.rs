@@ -154,6 +154,7 @@ mod tests {
             status,
             topics,
             cut: None,
+            compactable_ends: Arc::default(),
             copied: Arc::default(),
             problems: Vec::new(),
         }
@@ -178,6 +179,7 @@ mod tests {
             verified_epoch: Some(LeaderEpoch(verified_epoch)),
             gap_end: Offset(gap_end),
             is_caught_up: true,
+            is_overdue: false,
             is_trimmed: false,
             is_damaged: false,
             problem: None,

@@ -18,13 +18,15 @@ pub struct PartitionStatus {
     pub gap_end: Offset,
     /// Whether the log is empty, or had all of the source's records a few seconds ago.
     pub is_caught_up: bool,
+    /// Whether the log has been behind for so long that the source may have removed tombstones that it lacks.
+    pub is_overdue: bool,
     /// Whether the source may have records that were removed here during a drill, or by a repair or rebuild.
     pub is_trimmed: bool,
     /// Whether the leader's segments or chunks have damage that is not repaired yet.
     pub is_damaged: bool,
     pub problem: Option<Problem>,
 }
-wire_struct!(PartitionStatus: id, log_start_offset, high_watermark, source_end, verified_epoch, gap_end, is_caught_up, is_trimmed, is_damaged, problem);
+wire_struct!(PartitionStatus: id, log_start_offset, high_watermark, source_end, verified_epoch, gap_end, is_caught_up, is_overdue, is_trimmed, is_damaged, problem);
 
 impl PartitionStatus {
     /// Searches a list that is ordered by id.

@@ -184,13 +184,6 @@ impl<D: Disk> PartitionLog<D> {
         self.inner.state.borrow().size_bytes()
     }
 
-    /// The wall-clock time of the last append, if the log still has that batch on local disk.
-    pub fn last_append_ms(&self) -> Option<i64> {
-        let state = self.inner.state.borrow();
-        let cached = state.tail.iter_before(state.log_end).next().map(|batch| batch.appended_ms());
-        cached.or_else(|| Some(state.segments.iter().rfind(|segment| segment.size > 0)?.modified_ms))
-    }
-
     /// `None` unless the log is offline.
     pub fn offline_reason(&self) -> Option<Rc<str>> {
         match &self.inner.state.borrow().availability {

@@ -87,7 +87,10 @@ fn on_mirror_changed<H: MetadataHost>(host: &Rc<H>, image: &MetadataImage, chang
                 image.topic_by_id(*topic_id).into_iter().flat_map(|topic| topic.indexed_partitions());
             partitions.map(|(partition, _)| TopicIdPartition::new(*topic_id, partition)).collect()
         }
-        MirrorChange::Status(_) | MirrorChange::Remove | MirrorChange::Cut(_) => host.store().partitions(),
+        MirrorChange::Status(_)
+        | MirrorChange::Remove
+        | MirrorChange::Cut(_)
+        | MirrorChange::CompactableEnds(_) => host.store().partitions(),
         MirrorChange::Copied(..) | MirrorChange::Problems(_) => return,
     };
     for log in ids.iter().filter_map(|id| host.store().partition(id)) {

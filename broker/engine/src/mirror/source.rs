@@ -100,6 +100,11 @@ pub trait FetchSession {
     /// session keeps the partitions across errors and reconnects, but after an error the source may have
     /// replaced records.
     fn fetch(&mut self, request: SourceFetch) -> SourceFuture<'_, Vec<FetchedPartition>>;
+
+    /// For a bucket: the time of the restore point that the latest response came from.
+    fn point_ms(&self) -> Option<i64> {
+        None
+    }
 }
 
 #[derive(Debug, Clone, Default)]

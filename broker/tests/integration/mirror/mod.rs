@@ -3,6 +3,7 @@
 
 mod accidents;
 mod commands;
+mod compaction;
 mod cuts;
 mod deletions;
 mod losses;

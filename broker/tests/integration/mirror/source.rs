@@ -111,6 +111,30 @@ fn a_mirror_uses_tls_and_scram_and_reads_its_file_again_after_an_error() {
 }
 
 #[test]
+fn a_promotion_waits_while_the_configs_of_a_topic_cannot_be_read() {
+    let dir = temp_dir();
+    let ((source, _), target) = (start_source("SASL_PLAINTEXT", &[]), start_target(dir.path()));
+    run(&source, "topic create t");
+    brokerctl(&source, "user set bob", "hunter2\n");
+    write_private(dir.path(), "bob", &login("SASL_PLAINTEXT", "bob", "hunter2"));
+    for resource in ["--topic t", "--cluster"] {
+        run(&source, &format!("acl add User:bob {resource} --operation all"));
+    }
+    run(
+        &target,
+        &format!("mirror create dr --from {} --client-config bob --no-access", sasl_address(&source)),
+    );
+    await_copied(&target, &source, "t");
+    let denial = "User:bob --topic t --operation describe-configs --deny";
+    run(&source, &format!("acl add {denial}"));
+    run(&target, "mirror promote dr --no-wait");
+    await_mirror(&target, |mirror| mirror["problems"].to_string().contains("waiting: the configs of t"));
+    assert!(!is_read_only(&source, "t"));
+    run(&source, &format!("acl remove {denial}"));
+    await_state(&target, "stopped");
+}
+
+#[test]
 fn another_cluster_at_the_address_of_the_source_is_not_copied() {
     let (mut source, target) = Site::pair();
     run(&source, "topic create t --partitions 1");

@@ -10,7 +10,10 @@ use storage::remote::codec::{Document, Wire};
 use storage::{TopicIdPartition, wire_enum, wire_struct};
 use uuid::Uuid;
 
-use super::{Cut, Mirror, MirrorPartition, MirrorStatus, MirrorTopic, Mirrors, PartitionState, Problem};
+use super::{
+    CompactableEnds, Cut, Mirror, MirrorPartition, MirrorStatus, MirrorTopic, Mirrors, PartitionState,
+    Problem,
+};
 use crate::{Conflict, MetadataRecord, security_records};
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -37,8 +40,9 @@ pub enum MirrorChange {
     /// Whether the mirror owns an entry.
     Copied(CopiedEntry, bool),
     Problems(Vec<Problem>),
+    CompactableEnds(Arc<CompactableEnds>),
 }
-wire_enum!(MirrorChange: 0 Status(status), 1 Remove, 2 Topic(id, topic), 3 Partition(id, partition), 4 Cut(cut), 5 Copied(entry, is_owned), 6 Problems(problems));
+wire_enum!(MirrorChange: 0 Status(status), 1 Remove, 2 Topic(id, topic), 3 Partition(id, partition), 4 Cut(cut), 5 Copied(entry, is_owned), 6 Problems(problems), 7 CompactableEnds(ends));
 
 impl MirrorChange {
     /// The record that applies this change to the mirror `name`.
@@ -119,6 +123,7 @@ impl Mirrors {
                 status: (**status).clone(),
                 topics: Default::default(),
                 cut: None,
+                compactable_ends: Arc::default(),
                 copied: Arc::default(),
                 problems: Vec::new(),
             };
@@ -140,6 +145,7 @@ impl Mirrors {
                     if *is_owned { copied.insert(entry.clone()) } else { copied.remove(entry) };
             }
             MirrorChange::Problems(problems) => mirror.problems.clone_from(problems),
+            MirrorChange::CompactableEnds(ends) => mirror.compactable_ends.clone_from(ends),
         }
         Ok(())
     }
@@ -184,6 +190,8 @@ impl Mirror {
             Some(MirrorChange::Status(Arc::new(self.status.clone()))),
             self.cut.is_some().then(|| MirrorChange::Cut(self.cut.clone())),
             (!self.problems.is_empty()).then(|| MirrorChange::Problems(self.problems.clone())),
+            (!self.compactable_ends.is_empty())
+                .then(|| MirrorChange::CompactableEnds(self.compactable_ends.clone())),
         ];
         whole.into_iter().flatten().chain(topics).chain(copied).map(|change| change.record(&self.name))
     }

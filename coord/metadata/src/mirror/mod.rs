@@ -42,6 +42,7 @@ pub struct Mirror {
     pub topics: MirrorTopics,
     /// The newest cut whose records are all committed in this cluster.
     pub cut: Option<Arc<Cut>>,
+    pub compactable_ends: Arc<CompactableEnds>,
     /// The ACLs and quotas that this mirror has created, and may therefore change or remove.
     pub copied: Arc<BTreeSet<CopiedEntry>>,
     /// The problems that the controller last observed. Those of `topics` are not repeated here.
@@ -50,6 +51,10 @@ pub struct Mirror {
 
 /// A mirror's topics by local id.
 pub type MirrorTopics = BTreeMap<Uuid, Arc<MirrorTopic>>;
+
+/// By local topic id and partition: how far compacted copies had come before the source last confirmed their
+/// configs. It may have stopped compacting before it received the later records.
+pub type CompactableEnds = BTreeMap<Uuid, Vec<Offset>>;
 
 /// The link between a local topic and its source.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -98,6 +103,12 @@ impl Mirror {
             let id = |index| TopicIdPartition::new(*topic_id, PartitionId(index));
             (0..).map(id).zip(&topic.partitions)
         })
+    }
+
+    /// The offset below which a local partition may be compacted.
+    pub fn compactable_end(&self, id: TopicIdPartition) -> Offset {
+        let ends = self.compactable_ends.get(&id.topic_id);
+        ends.and_then(|ends| ends.get(id.partition.0 as usize)).copied().unwrap_or(Offset::ZERO)
     }
 
     /// The cut to which a consistent failover returns.

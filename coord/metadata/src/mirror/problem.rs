@@ -126,7 +126,7 @@ impl Mirror {
             let remedy = match reason {
                 Divergence::Records(_) => format!("saves the records that differ in {topic}.diverged, and continues"),
                 Divergence::MissedTombstones(_) => format!(
-                    "saves the whole log in {topic}.diverged, and copies it again. That must take less than delete.retention.ms, so first raise that in the source if necessary"
+                    "saves the whole log in {topic}.diverged, and copies it again. That must take less than half of delete.retention.ms, so first raise that in the source if necessary, and wait until this cluster has the new value"
                 ),
             };
             let message = format!(

@@ -109,7 +109,7 @@ pub struct MirrorPartition {
     pub state: PartitionState,
     /// The latest source epochs, oldest first. Each is committed before its first batch is appended.
     pub source_epochs: Vec<SourceEpoch>,
-    /// For a compacted topic: a wall-clock time up to which the source's records are copied.
+    /// A wall-clock time up to which the source's records are copied. Any topic may become compacted.
     pub caught_up_ms: Option<i64>,
     /// Set until the log has caught up once.
     pub first_copy: Option<FirstCopy>,

@@ -94,7 +94,7 @@ impl<'a> Clusters<'a> {
         let continues = logs.iter().any(|log| previous.is_none_or(|previous| !conflicts(previous, log)));
         ensure(continues, id, || format!("{span:?} is copied after records that the source has replaced"))?;
         let is_first = committed.previous.is_none() && *state == Some(PartitionState::Copying);
-        ensure(!is_compacted || !is_first || caught_up_ms.is_some(), id, || {
+        ensure(!is_first || caught_up_ms.is_some(), id, || {
             format!("{span:?} is copied, but a later leader would not know the age of the copy")
         })?;
         Ok(true)

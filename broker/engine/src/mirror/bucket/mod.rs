@@ -185,8 +185,9 @@ impl BucketSource {
 }
 
 impl Source for BucketSource {
-    fn describe(&self, _topic_ids: Option<Vec<Uuid>>) -> SourceFuture<'_, SourceCluster> {
-        self.read_point(false, |point| {
+    /// A full description lists the points, so that the configs are no older than the copied records.
+    fn describe(&self, topic_ids: Option<Vec<Uuid>>) -> SourceFuture<'_, SourceCluster> {
+        self.read_point(topic_ids.is_none(), |point| {
             let topics = point.image.topics().map(|topic| SourceTopic {
                 name: topic.name.to_string(),
                 id: topic.id,

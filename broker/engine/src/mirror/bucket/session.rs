@@ -24,19 +24,22 @@ pub(super) struct Session {
     reader: Rc<PointReader>,
     partitions: BTreeMap<TopicIdPartition, Entry>,
     fetches: u64,
+    point_ms: Option<i64>,
 }
 
 struct Entry {
     position: FetchPosition,
     /// The range that was last returned without records.
     idle_at: Option<SourceRange>,
+    /// The range that was last returned while the partition waited for its turn.
+    waiting_at: Option<SourceRange>,
     /// The number of the fetch that last read it. The partitions that have waited longest are read first.
     last_read: u64,
 }
 
 impl Session {
     pub(super) fn new(reader: Rc<PointReader>) -> Self {
-        Session { reader, partitions: BTreeMap::new(), fetches: 0 }
+        Session { reader, partitions: BTreeMap::new(), fetches: 0, point_ms: None }
     }
 
     async fn fetch_once(&mut self, max_bytes: usize) -> Result<Vec<FetchedPartition>, SourceError> {
@@ -45,6 +48,7 @@ impl Session {
         if self.partitions.values().any(|entry| check(&point, entry.position).is_err()) {
             point = self.reader.point(true).await?;
         }
+        self.point_ms = Some(point.id.time_ms);
         let (mut fetched, mut due) = (Vec::new(), Vec::new());
         for entry in self.partitions.values_mut() {
             let id = entry.position.id;
@@ -59,7 +63,13 @@ impl Session {
             }
         }
         due.sort_by_key(|(entry, _)| entry.last_read);
-        due.truncate((max_bytes / READ_BYTES_MIN).clamp(1, CONCURRENT_READS_MAX));
+        let turns = (max_bytes / READ_BYTES_MIN).clamp(1, CONCURRENT_READS_MAX).min(due.len());
+        // A partition that is left out of a response counts as unchanged.
+        for (entry, range) in due.drain(turns..) {
+            if entry.waiting_at.replace(range) != Some(range) {
+                fetched.push(response(&point, entry.position.id, ErrorCode::NONE, Bytes::new()));
+            }
+        }
         let share_bytes = max_bytes / due.len().max(1);
         let reads =
             due.iter().map(|(entry, _)| point.read(entry.position.id, entry.position.offset, share_bytes));
@@ -117,16 +127,23 @@ impl FetchSession for Session {
         }
         for position in request.changed {
             let last_read = self.partitions.get(&position.id).map_or(0, |entry| entry.last_read);
-            self.partitions.insert(position.id, Entry { position, idle_at: None, last_read });
+            self.partitions
+                .insert(position.id, Entry { position, idle_at: None, waiting_at: None, last_read });
         }
         Box::pin(async move {
             let fetched = self.fetch_once(request.max_bytes).await;
             if fetched.is_err() {
-                self.partitions.values_mut().for_each(|entry| entry.idle_at = None);
+                self.partitions
+                    .values_mut()
+                    .for_each(|entry| (entry.idle_at, entry.waiting_at) = (None, None));
             } else if fetched.as_ref().is_ok_and(Vec::is_empty) {
                 self.reader.host.sleep(request.max_wait).await;
             }
             fetched
         })
+    }
+
+    fn point_ms(&self) -> Option<i64> {
+        self.point_ms
     }
 }

@@ -79,7 +79,7 @@ impl<H: MirrorHost> Driver<H> {
         if let Some(full) = problems.iter().find(|problem| problem.kind == HealthKind::ProduceRejected) {
             return Err(waiting(&full.text));
         }
-        self.check_schemas(passes)?;
+        self.check_pass(passes)?;
         let mut cut = match self.take_cut(passes).await {
             Err(SourceError::Unsupported(_)) => self.observe(&mirror).await?,
             cut => cut?,
@@ -102,7 +102,7 @@ impl<H: MirrorHost> Driver<H> {
         self.check_final(&cut, &before)?;
         // The last records may need the latest schemas and ACLs.
         self.pass(passes).await?;
-        self.check_schemas(passes)?;
+        self.check_pass(passes)?;
         let pending = PendingCut::new(cut, &before, &before);
         let topics = self.await_copied(&pending, passes).await.map_err(waiting)?;
         // The next pass applies them, now that the logs are complete.
@@ -116,8 +116,12 @@ impl<H: MirrorHost> Driver<H> {
         Ok(())
     }
 
-    /// Without the source's schemas, consumers would fail, or decode records with a local schema of the same id.
-    fn check_schemas(&self, passes: &Passes) -> Result<(), Delay> {
+    /// Outdated configs could delete records. Without the source's schemas, consumers would fail, or decode records
+    /// with a local schema of the same id.
+    fn check_pass(&self, passes: &Passes) -> Result<(), Delay> {
+        if let Some(topic) = &passes.sync.undescribed_topic {
+            return Err(waiting(format!("the configs of {topic} do not follow the source")));
+        }
         if !passes.sync.lacks_schemas {
             return Ok(());
         }

@@ -3,10 +3,11 @@
 //! A batch's source epoch is in the metadata before the batch is in the log, so that any later leader can
 //! verify the log. The partitions of a response wait for their epochs together.
 
+use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
-use coord::metadata::mirror::{FirstCopy, LeaderEvent, MirrorPartition, SourceEpoch};
+use coord::metadata::mirror::{FirstCopy, LeaderEvent, MirrorPartition, Problem, SourceEpoch};
 use coord::mirror::ProducerIdMap;
 use coord::mirror::batches::{self, ConvertError};
 use coord::planted::PlantedBug;
@@ -14,10 +15,11 @@ use protocol::records::{
     BatchView, EndTxnMarker, Origin, ValidatedBatch, end_txn_marker, fill_gap, iter_batches,
 };
 use storage::{ActiveProducer, AppendContext, LeaderEpoch, Offset};
+use uuid::Uuid;
 
 use super::fetcher::{Entry, Failure, Fetcher};
 use super::partition::{Partition, may_be_compacted};
-use super::verify::{Confirmation, confirm, unreadable};
+use super::verify::{Confirmation, confirm, source_compacts, unreadable};
 use super::{reports, ticks_ms};
 use crate::data::leader_log::LeaderLog;
 use crate::mirror::MirrorHost;
@@ -34,6 +36,8 @@ enum Pause {
     Done,
     /// Other tasks have their turn, or the store needs capacity.
     Yield,
+    /// The source must tell whether a gap is due to compaction.
+    Policy(Rc<Partition>),
     /// The metadata must show this event first.
     Report(LeaderEvent),
     /// The store is making room for the batch.
@@ -45,6 +49,7 @@ struct Pending {
     data: FetchedPartition,
     /// Whether the response continues a log that had no records, so that it cannot have missed a tombstone.
     is_first: bool,
+    has_asked_policy: bool,
     reported: Option<LeaderEvent>,
 }
 
@@ -53,12 +58,14 @@ impl<H: MirrorHost> Fetcher<H> {
         let (host, mut pending) = (Rc::clone(&self.host), Vec::new());
         for data in fetched {
             match self.check_response(&data).await {
-                Ok(Some(is_first)) => pending.push(Pending { data, is_first, reported: None }),
+                Ok(Some(is_first)) => {
+                    pending.push(Pending { data, is_first, has_asked_policy: false, reported: None })
+                }
                 Ok(None) => {}
                 Err(failure) => self.fail(data.id, failure),
             }
         }
-        let (mut scratch, mut slice_bytes) = (Vec::new(), 0);
+        let (mut scratch, mut slice_bytes, mut policies) = (Vec::new(), 0, BTreeMap::new());
         let (mut progress_ms, mut backoff) = (host.now_ms(), Duration::from_millis(1));
         while !pending.is_empty() {
             let is_overdue = host.now_ms() - progress_ms > ticks_ms(&*host, BLOCKED_TICKS_MAX);
@@ -72,12 +79,18 @@ impl<H: MirrorHost> Fetcher<H> {
                             storage::wake::yield_now().await;
                             host.store().wait_for_capacity().await;
                         }
+                        Ok(Pause::Policy(partition)) => {
+                            match self.ask_policy(&partition, &mut policies).await {
+                                Ok(()) => response.has_asked_policy = true,
+                                Err(problem) => break Err(problem.into()),
+                            }
+                        }
                         pause => break pause,
                     }
                 };
                 let Some(partition) = self.entries.get(&id).map(|entry| &entry.partition) else { continue };
                 match pause {
-                    Ok(Pause::Done | Pause::Yield) => self.succeed(id),
+                    Ok(Pause::Done | Pause::Yield | Pause::Policy(_)) => self.succeed(id),
                     Ok(Pause::Report(event)) if response.reported.as_ref() != Some(&event) => {
                         reports::send(&*host, partition, event.clone());
                         pending.push(Pending { reported: Some(event), ..response });
@@ -101,6 +114,20 @@ impl<H: MirrorHost> Fetcher<H> {
         }
     }
 
+    /// Notes whether the source compacts a partition. `answers` has the topics that were already asked for.
+    async fn ask_policy(
+        &self,
+        partition: &Partition,
+        answers: &mut BTreeMap<Uuid, Result<bool, Problem>>,
+    ) -> Result<(), Problem> {
+        let answer = match answers.get(&partition.id.topic_id) {
+            Some(answer) => answer.clone(),
+            None => source_compacts(&self.link, partition).await,
+        };
+        answers.insert(partition.id.topic_id, answer.clone());
+        answer.map(|compacts| partition.source_compacts.update(|is_known| is_known || compacts))
+    }
+
     /// Completes the verification if necessary, and notes the source's offsets. Returns whether the log has no
     /// records, or `None` if nothing can be appended yet.
     async fn check_response(&mut self, data: &FetchedPartition) -> Result<Option<bool>, Failure> {
@@ -121,6 +148,7 @@ impl<H: MirrorHost> Fetcher<H> {
         }
         let log = writable_log(&*self.host, entry)?;
         partition.is_verified.set(true);
+        partition.point_ms.set(self.point_ms);
         partition.source_start.set(Some(data.log_start_offset));
         partition.source_end.set(Some(data.high_watermark).filter(|end| end.0 >= 0));
         let is_first = log.log().offsets().log_start_offset >= entry.end;
@@ -191,6 +219,13 @@ impl<H: MirrorHost> Fetcher<H> {
             }
             let is_thinned = batch.is_some_and(|(batch, _)| batch.lacks_records());
             if (is_thinned || gap_end > end.max(source_start)) && !response.is_first {
+                // The policy `compact` may be withheld from the copy for longer than the gap is remembered.
+                if !response.has_asked_policy
+                    && !partition.may_be_compacted(&log.log().config())
+                    && !partition.is_caught_up(&**host)
+                {
+                    return Ok(Pause::Policy(partition));
+                }
                 partition.on_compaction_gap(&**host);
                 if let Some(divergence) = partition.missed_tombstones(&**host) {
                     return Err(Failure::Diverged(divergence));
@@ -199,10 +234,10 @@ impl<H: MirrorHost> Fetcher<H> {
             if let Some(missing) = missing_epoch(state, LeaderEpoch(epoch), end, next) {
                 return Ok(Pause::Report(LeaderEvent::SourceEpoch(missing)));
             }
-            // A later leader cannot derive the copy's age from its files, which a repair or a move renews.
+            // A later leader cannot derive the copy's age from its files, which a crash, a repair or a move renews.
             let first_copy = partition.first_copy.get();
-            if (state.caught_up_ms.is_none() || first_copy.is_some() && state.first_copy != first_copy)
-                && may_be_compacted(&log.log().config())
+            let is_new = first_copy.is_some() && state.first_copy != first_copy;
+            if (state.caught_up_ms.is_none() || is_new && may_be_compacted(&log.log().config()))
                 && let Some(time_ms) = partition.caught_up_ms.get()
             {
                 return Ok(Pause::Report(LeaderEvent::CaughtUp(time_ms, first_copy)));

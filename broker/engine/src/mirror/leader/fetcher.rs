@@ -146,9 +146,11 @@ pub(super) struct Fetcher<H> {
     pub next_retry_ms: Option<MonotonicMs>,
     next_sweep_ms: MonotonicMs,
     /// The wall-clock times of the latest response, and of the latest one that is processed. A delayed response
-    /// counts from the end of its request's wait.
+    /// counts from the end of its request's wait, and a bucket's from its restore point.
     pub received_ms: i64,
     processed_ms: i64,
+    /// See [`FetchSession::point_ms`](crate::mirror::source::FetchSession::point_ms).
+    pub point_ms: Option<i64>,
     /// The bytes of the current window.
     pub window_bytes: usize,
     /// The uncommitted log ends after the previous window.
@@ -167,6 +169,7 @@ pub(super) fn start<H: MirrorHost>(host: &Rc<H>, link: &Rc<Link>, leader: i32) -
         next_sweep_ms: host.now_ms(),
         received_ms: host.wall_clock_ms().0,
         processed_ms: host.wall_clock_ms().0,
+        point_ms: None,
         window_bytes: 0,
         window_ends: Vec::new(),
     };
@@ -226,7 +229,8 @@ impl<H: MirrorHost> Fetcher<H> {
                 Ok(partitions) => {
                     reserved.set(partitions.iter().map(|data| data.records.len()).sum());
                     link.limiter.consume(reserved.bytes);
-                    (held, self.received_ms) = (reserved, host.wall_clock_ms().0.min(due_ms));
+                    (held, self.point_ms) = (reserved, session.point_ms());
+                    self.received_ms = self.point_ms.unwrap_or(host.wall_clock_ms().0.min(due_ms));
                     self.sweep();
                     fetched = partitions;
                     fetched.retain(|data| self.accept(data));

@@ -22,8 +22,10 @@ use crate::replication::RateLimiter;
 const METADATA_TICKS_MAX: i64 = 30;
 /// After this long without a response, a fetcher's broker may have been replaced.
 const STALL_TICKS: i64 = 3;
-/// How often a compacted partition stores its progress within `delete.retention.ms`.
+/// How often a partition stores its progress within `delete.retention.ms`.
 const CHECKPOINTS_PER_RETENTION: i64 = 8;
+/// One that is not compacted does so at most this often, in case the source starts compacting during an outage.
+const UNCOMPACTED_CHECKPOINT_TICKS: u64 = 600;
 
 pub(super) struct Link {
     definition: Definition,
@@ -154,7 +156,7 @@ fn assign<H: MirrorHost>(
 /// Every tick, reports divergence and progress, and advances the log start offsets.
 async fn maintain<H: MirrorHost>(host: Rc<H>, link: Rc<Link>) {
     let tick = host.mirrors().tick;
-    loop {
+    for ticks in 1.. {
         host.sleep(tick).await;
         let (mut deletions, mut intervals_ms) = (Vec::new(), BTreeMap::new());
         for partition in link.partitions.borrow().values() {
@@ -167,7 +169,8 @@ async fn maintain<H: MirrorHost>(host: Rc<H>, link: Rc<Link>) {
                 continue;
             }
             let interval_ms = intervals_ms.entry(partition.id.topic_id);
-            let interval_ms = *interval_ms.or_insert_with(|| checkpoint_interval_ms(&*host, partition));
+            let interval_ms =
+                *interval_ms.or_insert_with(|| checkpoint_interval_ms(&*host, partition, ticks));
             if let Some(event) = interval_ms.and_then(|ms| due_checkpoint(&*host, partition, ms)) {
                 reports::send_if_idle(&*host, partition, event);
             }
@@ -179,14 +182,14 @@ async fn maintain<H: MirrorHost>(host: Rc<H>, link: Rc<Link>) {
     }
 }
 
-/// `None` unless the topic is compacted.
-fn checkpoint_interval_ms(host: &impl MirrorHost, partition: &Partition) -> Option<i64> {
+/// `None` if the topic takes no checkpoint after this many ticks.
+fn checkpoint_interval_ms(host: &impl MirrorHost, partition: &Partition, ticks: u64) -> Option<i64> {
     let config = host.store().partition(&partition.id)?.config();
     let interval_ms = (config.delete_retention_ms / CHECKPOINTS_PER_RETENTION).max(ticks_ms(host, 2));
-    may_be_compacted(&config).then_some(interval_ms)
+    (may_be_compacted(&config) || ticks.is_multiple_of(UNCOMPACTED_CHECKPOINT_TICKS)).then_some(interval_ms)
 }
 
-/// The progress to store, so that a later leader knows how long a compacted copy has been behind.
+/// The progress to store, so that a later leader knows how long the copy has been behind.
 fn due_checkpoint(host: &impl MirrorHost, partition: &Partition, interval_ms: i64) -> Option<LeaderEvent> {
     let (time_ms, first_copy, image) =
         (partition.caught_up_ms.get()?, partition.first_copy.get(), host.image());

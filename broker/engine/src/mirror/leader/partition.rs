@@ -54,6 +54,8 @@ pub(super) struct Partition {
     pub contact_ms: Cell<Option<MonotonicMs>>,
     /// The wall-clock time up to which the source's records are known to be copied.
     pub caught_up_ms: Cell<Option<i64>>,
+    /// For a bucket: the time of the restore point that the latest response came from.
+    pub point_ms: Cell<Option<i64>>,
     /// See [`MirrorPartition::first_copy`].
     pub first_copy: Cell<Option<FirstCopy>>,
     /// Whether the source is known to compact the topic, although the copy does not have that policy yet.
@@ -87,6 +89,7 @@ impl Partition {
             gap_end: Cell::default(),
             contact_ms: Cell::default(),
             caught_up_ms: Cell::default(),
+            point_ms: Cell::default(),
             first_copy: Cell::default(),
             source_compacts: Cell::default(),
             gap_lag: Cell::default(),
@@ -168,7 +171,12 @@ impl Partition {
     }
 
     fn lag_ms(&self, host: &impl MirrorHost) -> Option<i64> {
-        Some(host.wall_clock_ms().0 - self.caught_up_ms.get()?)
+        Some(self.point_ms.get().unwrap_or_else(|| host.wall_clock_ms().0) - self.caught_up_ms.get()?)
+    }
+
+    /// Whether the log had all of the source's records a few seconds ago.
+    pub(super) fn is_caught_up(&self, host: &impl MirrorHost) -> bool {
+        self.lag_ms(host).is_some_and(|lag_ms| lag_ms <= ticks_ms(host, COMPACTION_LAG_TICKS_MIN))
     }
 
     /// Called before a gap is copied where the source has been compacted.
@@ -188,11 +196,9 @@ impl Partition {
     /// records the copy has. The source's configs arrive later than its records, so this is checked repeatedly.
     pub(super) fn missed_tombstones(&self, host: &impl MirrorHost) -> Option<Divergence> {
         let (lag_ms, config) = (self.recent_gap_lag_ms(host)?, host.store().partition(&self.id)?.config());
-        // The retention counts from the start of a compaction pass, which may still serve the older records.
-        let limit_ms = (config.delete_retention_ms / 2).max(ticks_ms(host, COMPACTION_LAG_TICKS_MIN));
         let is_too_late = self.may_be_compacted(&config)
             && !config.planted.has(PlantedBug::MissedTombstonesIgnored)
-            && lag_ms > limit_ms;
+            && lag_ms > lag_ms_max(host, &config);
         is_too_late.then_some(Divergence::MissedTombstones(config.delete_retention_ms))
     }
 
@@ -213,8 +219,9 @@ impl Partition {
             self.problem(ProblemKind::Notice, message)
         });
         let is_verified = self.is_verified.get() && self.missed_tombstones(host).is_none();
-        let is_caught_up = offsets.log_start_offset == offsets.log_end_offset
-            || self.lag_ms(host).is_some_and(|lag_ms| lag_ms <= ticks_ms(host, COMPACTION_LAG_TICKS_MIN));
+        let is_empty = offsets.log_start_offset == offsets.log_end_offset;
+        // Unlike the lag, this allows for a restore point that the leader has not seen yet.
+        let is_old = |time_ms| host.wall_clock_ms().0 - time_ms > lag_ms_max(host, &log.config());
         Some(PartitionStatus {
             id: self.id,
             log_start_offset: offsets.log_start_offset,
@@ -222,12 +229,19 @@ impl Partition {
             source_end: self.source_end.get(),
             verified_epoch: self.route.get().filter(|_| is_verified).map(|(_, epoch)| epoch),
             gap_end: self.gap_end.get().unwrap_or(offsets.log_end_offset),
-            is_caught_up,
+            is_caught_up: is_empty || self.is_caught_up(host),
+            is_overdue: !is_empty && self.caught_up_ms.get().is_none_or(is_old),
             is_trimmed,
             is_damaged: log.is_damaged() || !crate::remote::missing_offsets(host, &log).is_empty(),
             problem: self.problem.borrow().clone().or(missed).or(kept),
         })
     }
+}
+
+/// The lag up to which no tombstone is missed. Their retention counts from the start of a compaction pass, which
+/// may still serve the older records.
+fn lag_ms_max(host: &impl MirrorHost, config: &LogConfig) -> i64 {
+    (config.delete_retention_ms / 2).max(ticks_ms(host, COMPACTION_LAG_TICKS_MIN))
 }
 
 /// Whether the source may have compacted a copy's records. After the source has stopped compacting, a copy

@@ -132,7 +132,7 @@ fn prepare(host: &impl MirrorHost, entry: &mut Entry) -> Result<Option<LeaderEpo
         partition.gap_end.set(Some(entry.end));
     }
     if partition.caught_up_ms.get().is_none() {
-        partition.caught_up_ms.set(state.caught_up_ms.or(log.log().last_append_ms()));
+        partition.caught_up_ms.set(state.caught_up_ms);
         partition.first_copy.set(state.first_copy);
     }
     Ok(state.source_epoch_at(Offset(entry.end.0 - 1)).filter(|epoch| epoch.0 >= 0))
@@ -240,7 +240,7 @@ pub(super) async fn confirm<H: MirrorHost>(
 }
 
 /// A copy gets the policy `compact` only after its log is confirmed, so the source must be asked.
-async fn source_compacts(link: &Link, partition: &Partition) -> Result<bool, Problem> {
+pub(super) async fn source_compacts(link: &Link, partition: &Partition) -> Result<bool, Problem> {
     let configs = link.source.topic_configs(vec![partition.topic.name.clone()]).await;
     let mut configs = configs.map_err(|error| Problem::new(ProblemKind::Source, "", error))?;
     let configs = configs.pop().unwrap_or(Err(ErrorCode::UNKNOWN_SERVER_ERROR));

@@ -1,11 +1,12 @@
 //! Makes a mirror's topics, configs, ACLs, quotas and schemas follow its source, on the active controller.
 //!
-//! - `topics`: the topics to copy, their partitions and configs;
+//! - `topics`: the topics to copy, their partitions and configs; `cleanup`: when those may delete records;
 //! - `access`: ACLs, quotas and users; `schemas`: the schema registry.
 //!
 //! A copy is created only after its ACLs are committed. Each decision checks again that the mirror still copies.
 
 mod access;
+mod cleanup;
 mod schemas;
 mod topics;
 
@@ -55,6 +56,8 @@ pub(super) struct Sync {
     pub lacks_schemas: bool,
     /// Whether the latest pass has withheld a change of a topic's configs.
     pub withholds_configs: bool,
+    /// A copy whose configs the latest pass could not compare with the source's.
+    pub undescribed_topic: Option<String>,
 }
 
 /// One pass over a mirror, or over a definition that is being checked.
@@ -117,6 +120,7 @@ impl Sync {
         }
         let (name, definition) = (&mirror.name, &mirror.status.definition);
         let mut pass = Pass { host, name, definition, source, problems: Vec::new() };
+        let status = pass.compacted_status(&mirror).await;
         let cluster = source.describe(None).await?;
         if let Some((time_ms, interval_ms)) = cluster.point_ms
             && host.wall_clock_ms().0 - time_ms > MISSED_POINTS_MAX * interval_ms.max(POINT_INTERVAL_MS_MIN)
@@ -136,7 +140,10 @@ impl Sync {
         }
         let live: BTreeSet<_> =
             survey.linked.iter().chain(&survey.new).map(|topic| topic.source.id).collect();
-        self.withholds_configs = pass.withhold_deletions(&mut survey.linked).await;
+        self.undescribed_topic =
+            survey.linked.iter().find(|it| !it.is_described).map(|it| it.source.name.clone());
+        self.withholds_configs = pass.withhold_configs(&mut survey.linked).await;
+        pass.allow_compaction(&survey.linked, &status).await;
         pass.follow_topics(survey).await;
         pass.follow_quotas().await?;
         pass.compare_users().await?;

@@ -7,14 +7,13 @@ use coord::metadata::MetadataImage;
 use coord::metadata::decide::mirrors::{CopyOutcomes, configure_copies, create_copies, grow_copies};
 use coord::metadata::decide::{CreatePartitions, CreateTopicsOptions, MAX_PARTITIONS_PER_REQUEST, NewTopic};
 use coord::metadata::mirror::{Phase, ProblemKind};
-use coord::mirror::{PartitionStatus, Selection, SourceConfig, configs};
+use coord::mirror::{Selection, SourceConfig, configs};
 use coord::names;
 use protocol::ErrorCode;
 
 use super::{Pass, SyncChange};
-use crate::mirror::cuts::partition_ids;
+use crate::mirror::MirrorHost;
 use crate::mirror::source::{SourceCluster, SourceError, SourceTopic};
-use crate::mirror::{MirrorHost, steps};
 
 /// Bounds the memory of the source's configs.
 const TOPICS_PER_REQUEST: usize = 500;
@@ -24,7 +23,9 @@ pub(super) struct Surveyed<'a> {
     pub source: &'a SourceTopic,
     /// The copy's partition count; 0 if there is no copy yet.
     partitions: usize,
-    configs: Vec<(String, Option<String>)>,
+    pub configs: Vec<(String, Option<String>)>,
+    /// Whether the source's configs are known, and the copy can have them.
+    pub is_described: bool,
 }
 
 #[derive(Default)]
@@ -92,7 +93,9 @@ impl<H: MirrorHost> Pass<'_, H> {
                     self.on_read_only_source(&source.name);
                 }
                 match (self.config_changes(&source.name, partitions > 0, configs), partitions) {
-                    (Ok(configs), 0) => survey.new.push(Surveyed { source, partitions, configs }),
+                    (Ok(configs), 0) => {
+                        survey.new.push(Surveyed { source, partitions, configs, is_described: true })
+                    }
                     (Err(cause), 0) => self.skip(&source.name, &cause),
                     (configs, _) => {
                         if let Err(cause) = &configs {
@@ -103,6 +106,7 @@ impl<H: MirrorHost> Pass<'_, H> {
                         survey.linked.push(Surveyed {
                             source,
                             partitions,
+                            is_described: configs.is_ok(),
                             configs: configs.unwrap_or_default(),
                         });
                     }
@@ -214,48 +218,6 @@ impl<H: MirrorHost> Pass<'_, H> {
             );
         }
         Ok(followed.changes)
-    }
-
-    /// Withholds the configs that delete records until the source has confirmed a copy's logs. A source that was
-    /// restored has older configs too, and the copy may hold records that it has lost. Returns whether any
-    /// is withheld.
-    pub(super) async fn withhold_deletions(&mut self, topics: &mut [Surveyed<'_>]) -> bool {
-        let (image, mut deleting) = (self.host.image(), Vec::new());
-        for topic in topics.iter_mut().filter(|topic| !topic.configs.is_empty()) {
-            let Some(local) = image.topic(&topic.source.name) else { continue };
-            let harmless = self.host.with_topic_defaults(|defaults| {
-                configs::without_deletions(&topic.configs, &local.configs, defaults)
-            });
-            if harmless != topic.configs {
-                deleting.push((topic, Vec::from_iter(partition_ids(local)), harmless));
-            }
-        }
-        drop(image);
-        if deleting.is_empty() {
-            return false;
-        }
-        let (status, mut is_withheld) = (steps::status(self.host, self.name).await, false);
-        for (topic, partitions, harmless) in deleting {
-            // With the new policy, a leader would not check the remaining gaps for missed tombstones.
-            let ends_compaction = topic.configs.iter().any(|(name, value)| {
-                name == configs::CLEANUP_POLICY && !value.as_deref().is_some_and(configs::compacts)
-            });
-            let is_confirmed = |id| {
-                PartitionStatus::find(&status, id)
-                    .is_some_and(|it| it.verified_epoch.is_some() && (it.is_caught_up || !ends_compaction))
-            };
-            if !partitions.into_iter().all(is_confirmed) {
-                let withheld = topic.configs.iter().filter(|change| !harmless.contains(change));
-                let names = Vec::from_iter(withheld.map(|(name, _)| name.as_str())).join(", ");
-                let name = &topic.source.name;
-                let message = format!(
-                    "The change of {names} of {name} waits until its copy is confirmed and has caught up. A failover does not apply it."
-                );
-                self.report(ProblemKind::Notice, name, message);
-                (topic.configs, is_withheld) = (harmless, true);
-            }
-        }
-        is_withheld
     }
 
     pub(super) async fn follow_topics(&mut self, survey: Survey<'_>) {

@@ -11,7 +11,7 @@ use crate::decide::partitions::add_partitions;
 use crate::decide::{
     CreatePartitions, CreateTopicsOptions, NewTopic, TieringRules, create_topics, restore, tiering,
 };
-use crate::mirror::{Mirror, MirrorChange, MirrorPartition, MirrorTopic};
+use crate::mirror::{CompactableEnds, Mirror, MirrorChange, MirrorPartition, MirrorTopic};
 use crate::{DecideContext, Decision, MetadataImage, MetadataRecord, TopicImage};
 
 /// An outcome for each topic name.
@@ -118,4 +118,14 @@ pub fn configure_copies(
         decision.reply.push((topic_name, outcome));
     }
     Ok(decision)
+}
+
+/// Lets the mirror's compacted copies compact up to `ends`.
+pub fn allow_compaction(
+    image: &MetadataImage,
+    name: &str,
+    ends: CompactableEnds,
+) -> Result<Decision<()>, CoordError> {
+    copying_mirror(image, name)?;
+    Ok(Decision { records: vec![MirrorChange::CompactableEnds(Arc::new(ends)).record(name)], reply: () })
 }
