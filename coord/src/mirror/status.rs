@@ -18,7 +18,7 @@ pub struct PartitionStatus {
     pub gap_end: Offset,
     /// Whether the log is empty, or had all of the source's records a few seconds ago.
     pub is_caught_up: bool,
-    /// Whether the log has been behind for so long that the source may have removed tombstones that it lacks.
+    /// Whether the log has lagged for so long that the source may have removed tombstones that it lacks.
     pub is_overdue: bool,
     /// Whether the source may have records that were removed here during a drill, or by a repair or rebuild.
     pub is_trimmed: bool,

@@ -31,12 +31,15 @@ const SLICE_BYTES: usize = 256 << 10;
 /// How long a response waits without progress for the controller or the store, before it is dropped.
 const BLOCKED_TICKS_MAX: i64 = 2;
 
+/// Whether the source compacts each topic whose policy was queried for this fetch.
+type Policies = BTreeMap<Uuid, Result<bool, Problem>>;
+
 /// Why appending has paused.
 enum Pause {
     Done,
     /// Other tasks have their turn, or the store needs capacity.
     Yield,
-    /// The source must tell whether a gap is due to compaction.
+    /// The source's cleanup policy is needed, to decide whether a gap is due to compaction.
     Policy(Rc<Partition>),
     /// The metadata must show this event first.
     Report(LeaderEvent),
@@ -49,7 +52,6 @@ struct Pending {
     data: FetchedPartition,
     /// Whether the response continues a log that had no records, so that it cannot have missed a tombstone.
     is_first: bool,
-    has_asked_policy: bool,
     reported: Option<LeaderEvent>,
 }
 
@@ -58,14 +60,12 @@ impl<H: MirrorHost> Fetcher<H> {
         let (host, mut pending) = (Rc::clone(&self.host), Vec::new());
         for data in fetched {
             match self.check_response(&data).await {
-                Ok(Some(is_first)) => {
-                    pending.push(Pending { data, is_first, has_asked_policy: false, reported: None })
-                }
+                Ok(Some(is_first)) => pending.push(Pending { data, is_first, reported: None }),
                 Ok(None) => {}
                 Err(failure) => self.fail(data.id, failure),
             }
         }
-        let (mut scratch, mut slice_bytes, mut policies) = (Vec::new(), 0, BTreeMap::new());
+        let (mut scratch, mut slice_bytes, mut policies) = (Vec::new(), 0, Policies::new());
         let (mut progress_ms, mut backoff) = (host.now_ms(), Duration::from_millis(1));
         while !pending.is_empty() {
             let is_overdue = host.now_ms() - progress_ms > ticks_ms(&*host, BLOCKED_TICKS_MAX);
@@ -73,17 +73,15 @@ impl<H: MirrorHost> Fetcher<H> {
             for mut response in std::mem::take(&mut pending) {
                 let id = response.data.id;
                 let pause = loop {
-                    match self.append_slice(&mut response, &mut scratch, &mut slice_bytes) {
+                    match self.append_slice(&mut response, &policies, &mut scratch, &mut slice_bytes) {
                         Ok(Pause::Yield) => {
                             slice_bytes = 0;
                             storage::wake::yield_now().await;
                             host.store().wait_for_capacity().await;
                         }
                         Ok(Pause::Policy(partition)) => {
-                            match self.ask_policy(&partition, &mut policies).await {
-                                Ok(()) => response.has_asked_policy = true,
-                                Err(problem) => break Err(problem.into()),
-                            }
+                            let compacts = source_compacts(&self.link, &partition).await;
+                            policies.insert(partition.id.topic_id, compacts);
                         }
                         pause => break pause,
                     }
@@ -112,20 +110,6 @@ impl<H: MirrorHost> Fetcher<H> {
                 backoff = (backoff * 2).min(host.mirrors().tick / 20);
             }
         }
-    }
-
-    /// Notes whether the source compacts a partition. `answers` has the topics that were already asked for.
-    async fn ask_policy(
-        &self,
-        partition: &Partition,
-        answers: &mut BTreeMap<Uuid, Result<bool, Problem>>,
-    ) -> Result<(), Problem> {
-        let answer = match answers.get(&partition.id.topic_id) {
-            Some(answer) => answer.clone(),
-            None => source_compacts(&self.link, partition).await,
-        };
-        answers.insert(partition.id.topic_id, answer.clone());
-        answer.map(|compacts| partition.source_compacts.update(|is_known| is_known || compacts))
     }
 
     /// Completes the verification if necessary, and notes the source's offsets. Returns whether the log has no
@@ -176,6 +160,7 @@ impl<H: MirrorHost> Fetcher<H> {
     fn append_slice(
         &mut self,
         response: &mut Pending,
+        policies: &Policies,
         scratch: &mut Vec<u8>,
         slice_bytes: &mut usize,
     ) -> Result<Pause, Failure> {
@@ -220,11 +205,11 @@ impl<H: MirrorHost> Fetcher<H> {
             let is_thinned = batch.is_some_and(|(batch, _)| batch.lacks_records());
             if (is_thinned || gap_end > end.max(source_start)) && !response.is_first {
                 // The policy `compact` may be withheld from the copy for longer than the gap is remembered.
-                if !response.has_asked_policy
-                    && !partition.may_be_compacted(&log.log().config())
-                    && !partition.is_caught_up(&**host)
-                {
-                    return Ok(Pause::Policy(partition));
+                if !partition.may_be_compacted(&log.log().config()) && !partition.is_caught_up(&**host) {
+                    let Some(compacts) = policies.get(&partition.id.topic_id).cloned().transpose()? else {
+                        return Ok(Pause::Policy(partition));
+                    };
+                    partition.source_compacts.update(|is_known| is_known || compacts);
                 }
                 partition.on_compaction_gap(&**host);
                 if let Some(divergence) = partition.missed_tombstones(&**host) {
