@@ -8,7 +8,7 @@ const FAST_CLEANER: &str = "log_cleaner_backoff_ms=50";
 const EAGER: &str = "--config max.compaction.lag.ms=1";
 
 /// Deletes the key `gone` from partition 0, and waits until its tombstone is removed too.
-fn expire_key(source: &RunningBroker) {
+pub(super) fn expire_key(source: &RunningBroker) {
     brokerctl(source, "produce t --partition 0 --json-input", "{\"key\":\"gone\",\"value\":null}\n");
     wait_until(|| {
         brokerctl(source, "produce t --partition 0 -K :", "other:1\n");

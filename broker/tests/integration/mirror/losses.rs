@@ -2,6 +2,7 @@
 
 use super::accidents::await_unhealthy;
 use super::commands::{assert_has, mirrored_pair};
+use super::compaction::expire_key;
 use super::sync::await_pass;
 use super::*;
 use crate::harness::brokerctl::{numbers, replicas};
@@ -121,11 +122,7 @@ fn a_missed_tombstone_is_noticed_if_its_retention_was_lowered_during_an_outage()
     await_copied(&target, &source, "t");
     target.kill();
     run(&source, "topic alter t --set delete.retention.ms=6000");
-    brokerctl(&source, "produce t --json-input", "{\"key\":\"gone\",\"value\":null}\n");
-    wait_until(|| {
-        brokerctl(&source, "produce t -K :", "other:1\n");
-        !run(&source, "consume t --json").contains("gone")
-    });
+    expire_key(&source);
     target.restart();
     assert_has(&await_unhealthy(&target, "diverged"), &["missed tombstones", "raise that in the source"]);
     run(&target, "mirror resync dr --wait 45");
@@ -176,11 +173,7 @@ fn a_lagging_copy_notices_a_missed_tombstone_after_the_source_has_stopped_compac
     for key in 0..40 {
         brokerctl(&source, "produce t -K :", &format!("{key}:{}\n", "v".repeat(50_000)));
     }
-    brokerctl(&source, "produce t --json-input", "{\"key\":\"gone\",\"value\":null}\n");
-    wait_until(|| {
-        brokerctl(&source, "produce t -K :", "other:1\n");
-        !run(&source, "consume t --json").contains("gone")
-    });
+    expire_key(&source);
     run(&source, "topic alter t --set cleanup.policy=delete");
     assert_has(&await_problem(&target, "notice"), &["cleanup.policy of t waits"]);
     run(&target, "mirror update dr --max-rate 0");
