@@ -36,7 +36,9 @@ impl Rewind {
 
     /// Whether a log still has discarded batches.
     pub(super) fn is_pending_in(&self, content: &LogContent) -> bool {
-        content.batches_from(self.end).first().is_some_and(|batch| batch.span.leader_epoch < self.epoch)
+        // A read of a range without records returns a placeholder that has no epoch, and is not in the log.
+        let mut epochs = content.batches_from(self.end).iter().map(|batch| batch.span.leader_epoch);
+        epochs.find(|epoch| *epoch != LeaderEpoch::UNKNOWN).is_some_and(|epoch| epoch < self.epoch)
     }
 }
 
