@@ -21,6 +21,7 @@ use coord::metadata::mirror::{
     LeaderEvent, LeaderReport, MirrorPartition, PartitionState, Problem, ProblemKind, Resync, Truncation,
 };
 use coord::planted::PlantedBug;
+use coord::replica::Role;
 use futures::channel::oneshot;
 use futures::future::LocalBoxFuture;
 use protocol::records::BatchError;
@@ -161,7 +162,22 @@ impl<H: MirrorHost> Attempt<H> {
         self.check_current()
     }
 
+    /// Waits until the replica has become the leader. Until then, it may still store a former leader's records.
+    async fn wait_until_leading(&self) -> Result<(), ResyncError> {
+        for _ in 0..TRIES {
+            let is_leading = self.host.replicas().get(&self.log.id()).is_some_and(|replica| {
+                replica.leader_epoch() == self.leader_epoch && matches!(replica.role(), Role::Leader { .. })
+            });
+            if is_leading || !self.log.is_replicated() {
+                return Ok(());
+            }
+            self.backoff().await?;
+        }
+        Err(ResyncError::Blocked("its leader is not ready".to_owned()))
+    }
+
     async fn resync(&self, resync: Resync, source: &dyn Source) -> Result<(), ResyncError> {
+        self.wait_until_leading().await?;
         self.wait_until_readable().await?;
         let version = || {
             let (log, tiered_end) = (&self.log, self.log.manifest().map(|manifest| manifest.end));
