@@ -371,15 +371,15 @@ impl<D: Disk> LogInner<D> {
         to: Offset,
         segments: &[SegmentMeta],
     ) -> Result<Vec<AbortedTxnEntry>, ReadError> {
-        let (in_memory, next) = {
+        let (in_memory, next, log_start) = {
             let state = self.state.borrow();
-            (state.aborted_below(to), state.segments.get(segments.len()).copied())
+            (state.aborted_below(to), state.segments.get(segments.len()).copied(), state.log_start)
         };
         let mut entries = match (segments.last(), next) {
             (Some(last), Some(next)) if last.has_txn_index => {
                 match self.load_txn_index(last, next.base_offset).await {
-                    // The missing records are being truncated, and possibly no replica has them.
-                    Err(ReadError::Missing { first, .. }) if first >= to => {
+                    // The missing records are deleted or being truncated, and possibly no replica has them.
+                    Err(ReadError::Missing { first, .. }) if first.max(log_start) >= to => {
                         self.rebuild_txn_index(last, to).await?
                     }
                     loaded => loaded?.to_vec(),

@@ -9,6 +9,7 @@ use futures::channel::oneshot;
 use protocol::records::{self, CheckedBatch};
 use protocol::wire::Few;
 use storage::data_dir::FormatVersion;
+use storage::disk::Disk;
 use storage::{AppendError, LeaderEpoch, Offset, ReadError, TopicIdPartition};
 
 use super::event::ReplicaEvent;
@@ -197,7 +198,9 @@ async fn handle_append<H: Host>(
             }
             let restart =
                 restart_at.map(|offset| (offset, received.seed.as_deref().cloned().unwrap_or_default()));
-            if let Err(error) = truncate_durably(host, hosted, restart, truncate_to, &mut effects).await {
+            let truncated =
+                truncate_durably(host, hosted, restart, truncate_to, *consumer_start_offset, &mut effects);
+            if let Err(error) = truncated.await {
                 return fail_replica(host, hosted, error);
             }
             for batch in &batches[skip..] {
@@ -236,7 +239,7 @@ async fn truncate_to_high_watermark<H: Host>(host: &Rc<H>, hosted: &Rc<HostedRep
         return;
     }
     let mut effects = Vec::new();
-    match truncate_durably(host, hosted, None, truncate_to, &mut effects).await {
+    match truncate_durably(host, hosted, None, truncate_to, Offset::ZERO, &mut effects).await {
         Ok(()) => apply_effects(host, hosted, effects),
         Err(error) => fail_replica(host, hosted, error),
     }
@@ -256,10 +259,7 @@ async fn truncate_divergent_tail<H: Host>(
     // The log does not know how far the compaction of the replica that it has copied had reached.
     let common_end = if hosted.log.may_be_compacted_beyond(floor) { floor } else { common_end };
     let truncate = async || {
-        // Missing records may block the truncation, and no repair finds those that the leader has deleted.
-        if !hosted.log.damage().missing.is_empty() {
-            hosted.log.advance_log_start(release::permitted_start(hosted, leader_start.min(common_end)))?;
-        }
+        skip_deleted_records(hosted, leader_start, common_end)?;
         host.store().truncate_to_last_batch(&hosted.id, floor, common_end).await
     };
     hosted.divergent_from.set(Some(common_end));
@@ -271,6 +271,25 @@ async fn truncate_divergent_tail<H: Host>(
         on_truncated(host, hosted, None, Some(end), effects);
     }
     Ok(())
+}
+
+/// Adopts the leader's log start before a truncation at `end`, if records are missing. They may block the
+/// truncation, and no repair finds those that the leader has deleted. A queued probe may have a later start.
+fn skip_deleted_records<D: Disk>(
+    hosted: &HostedReplica<D>,
+    leader_start: Offset,
+    end: Offset,
+) -> Result<(), ReadError> {
+    if hosted.log.damage().missing.is_empty() {
+        return Ok(());
+    }
+    let latest_start = hosted.work.borrow().iter().fold(leader_start, |start, work| match work {
+        Work::Append(queued) if queued.append.leader_epoch >= hosted.leader_epoch() => {
+            start.max(queued.consumer_start_offset)
+        }
+        _ => start,
+    });
+    hosted.log.advance_log_start(release::permitted_start(hosted, latest_start.min(end))).map(drop)
 }
 
 /// Schedules the truncation of a follower's records beyond the leader's log end, which otherwise remain until
@@ -289,7 +308,7 @@ async fn truncate_stale_tail<H: Host>(host: &Rc<H>, hosted: &Rc<HostedReplica<H:
     host.on_replica_event(hosted, ReplicaEvent::TruncationStarted);
     hosted.replica.borrow_mut().on_truncated(end);
     let mut effects = Vec::new();
-    match truncate_durably(host, hosted, None, Some(end), &mut effects).await {
+    match truncate_durably(host, hosted, None, Some(end), Offset::ZERO, &mut effects).await {
         Ok(()) => apply_effects(host, hosted, effects),
         Err(error) => fail_replica(host, hosted, error),
     }
@@ -301,6 +320,7 @@ async fn truncate_durably<H: Host>(
     hosted: &HostedReplica<H::Disk>,
     restart: Option<(Offset, storage::partition::Seed)>,
     truncate_to: Option<Offset>,
+    leader_start: Offset,
     effects: &mut Vec<Effect>,
 ) -> Result<(), ReadError> {
     let restart_at = restart.as_ref().map(|(offset, _)| *offset);
@@ -311,7 +331,11 @@ async fn truncate_durably<H: Host>(
         .await?;
     }
     if let Some(to) = truncate_to {
-        retry_while_blocked(host, hosted, async || host.store().truncate_to(&hosted.id, to).await).await?;
+        let truncate = async || {
+            skip_deleted_records(hosted, leader_start, to)?;
+            host.store().truncate_to(&hosted.id, to).await
+        };
+        retry_while_blocked(host, hosted, truncate).await?;
     }
     if restart_at.is_some() || truncate_to.is_some() {
         on_truncated(host, hosted, restart_at, truncate_to, effects);

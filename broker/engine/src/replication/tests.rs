@@ -44,6 +44,7 @@ mod append_queue;
 mod former_log;
 mod large_batches;
 mod low_space;
+mod missing;
 mod removed;
 mod stale_leader;
 mod unclean;

@@ -139,7 +139,7 @@ impl LogFields {
             .damage
             .missing
             .iter()
-            .find(|existing| existing.start < range.end && range.start < existing.end)
+            .find(|existing| existing.start.max(range.start) < existing.end.min(range.end))
         {
             Some(missing) => {
                 Err(ReadError::Missing { first: missing.start, last: Offset(missing.end.0 - 1) })
