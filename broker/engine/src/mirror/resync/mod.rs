@@ -162,23 +162,32 @@ impl<H: MirrorHost> Attempt<H> {
         self.check_current()
     }
 
-    /// Waits until the replica has become the leader. Until then, it may still store a former leader's records.
-    async fn wait_until_leading(&self) -> Result<(), ResyncError> {
+    /// Polls `is_ready`, and fails with `cause` if it stays false.
+    async fn wait_until(
+        &self,
+        cause: &str,
+        is_ready: impl Fn() -> Result<bool, ReadError>,
+    ) -> Result<(), ResyncError> {
         for _ in 0..TRIES {
-            let is_leading = self.host.replicas().get(&self.log.id()).is_some_and(|replica| {
-                replica.leader_epoch() == self.leader_epoch && matches!(replica.role(), Role::Leader { .. })
-            });
-            if is_leading || !self.log.is_replicated() {
+            if is_ready()? {
                 return Ok(());
             }
             self.backoff().await?;
         }
-        Err(ResyncError::Blocked("its leader is not ready".to_owned()))
+        Err(ResyncError::Blocked(cause.to_owned()))
+    }
+
+    /// Whether the replica has become the leader. Until then, it may still store a former leader's records.
+    fn is_leading(&self) -> bool {
+        !self.log.is_replicated()
+            || self.host.replicas().get(&self.log.id()).is_some_and(|replica| {
+                replica.leader_epoch() == self.leader_epoch && matches!(replica.role(), Role::Leader { .. })
+            })
     }
 
     async fn resync(&self, resync: Resync, source: &dyn Source) -> Result<(), ResyncError> {
-        self.wait_until_leading().await?;
-        self.wait_until_readable().await?;
+        self.wait_until("its leader is not ready", || Ok(self.is_leading())).await?;
+        self.wait_until("tiered storage is unavailable", || self.is_readable()).await?;
         let version = || {
             let (log, tiered_end) = (&self.log, self.log.manifest().map(|manifest| manifest.end));
             (log.offsets().log_end_offset, log.truncations_and_repairs(), log.clean_end(), tiered_end)

@@ -11,17 +11,13 @@ use super::{Attempt, MirrorHost, ResyncError, TRIES};
 pub(super) const READ_BYTES: usize = 256 << 10;
 
 impl<H: MirrorHost> Attempt<H> {
-    /// Waits until a new leader has its manifest.
-    pub(super) async fn wait_until_readable(&self) -> Result<(), ResyncError> {
-        for _ in 0..TRIES {
-            let lacks_manifest = self.log.config().tiering.is_some() && self.log.manifest().is_none();
-            match self.log.check_readable() {
-                Ok(()) if !lacks_manifest => return Ok(()),
-                Ok(()) | Err(ReadError::Loading) => self.backoff().await?,
-                Err(error) => return Err(error.into()),
-            }
+    /// Whether the log can be read. A new leader must first load its manifest.
+    pub(super) fn is_readable(&self) -> Result<bool, ReadError> {
+        match self.log.check_readable() {
+            Ok(()) => Ok(self.log.config().tiering.is_none() || self.log.manifest().is_some()),
+            Err(ReadError::Loading) => Ok(false),
+            Err(error) => Err(error),
         }
-        Err(ResyncError::Blocked("tiered storage is unavailable".to_owned()))
     }
 
     /// The next batches that end within `offsets`, and the offset after them. `None` if there are no more.
