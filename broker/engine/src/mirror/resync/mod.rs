@@ -162,16 +162,15 @@ impl<H: MirrorHost> Attempt<H> {
         self.check_current()
     }
 
-    /// Polls `is_ready`, and fails with `cause` if it stays false.
-    async fn wait_until(
-        &self,
-        cause: &str,
-        is_ready: impl Fn() -> Result<bool, ReadError>,
-    ) -> Result<(), ResyncError> {
+    /// Waits until the log is readable and its replica leads.
+    async fn wait_until_ready(&self) -> Result<(), ResyncError> {
+        let mut cause = "";
         for _ in 0..TRIES {
-            if is_ready()? {
-                return Ok(());
-            }
+            cause = match (self.is_readable()?, self.is_leading()) {
+                (true, true) => return Ok(()),
+                (true, false) => "its leader is not ready",
+                (false, _) => "tiered storage is unavailable",
+            };
             self.backoff().await?;
         }
         Err(ResyncError::Blocked(cause.to_owned()))
@@ -186,8 +185,7 @@ impl<H: MirrorHost> Attempt<H> {
     }
 
     async fn resync(&self, resync: Resync, source: &dyn Source) -> Result<(), ResyncError> {
-        self.wait_until("its leader is not ready", || Ok(self.is_leading())).await?;
-        self.wait_until("tiered storage is unavailable", || self.is_readable()).await?;
+        self.wait_until_ready().await?;
         let version = || {
             let (log, tiered_end) = (&self.log, self.log.manifest().map(|manifest| manifest.end));
             (log.offsets().log_end_offset, log.truncations_and_repairs(), log.clean_end(), tiered_end)
