@@ -178,6 +178,15 @@ fn segments_that_every_replica_has_quarantined_survive_an_unclean_election() {
     assert!(segments[0].len() > 1 && contents(".log.damaged.lost") == segments);
 }
 
+fn abort_transaction(cluster: &RunningCluster, leader: usize) {
+    let mut client = Client::new(cluster.node(leader));
+    let coordinator = find_coordinator(&mut client, TRANSACTION_KEY_TYPE, TRANSACTIONAL_ID);
+    let mut coordinator = Client::new(cluster.node(coordinator as usize));
+    let mut producer = Producer::init(&mut coordinator, Protocol::New);
+    wait_until(|| producer.write(&mut client, 0, "aborted") == ErrorCode::NONE);
+    assert_eq!(producer.end(&mut coordinator, false), ErrorCode::NONE);
+}
+
 #[test]
 fn a_replica_with_damage_in_the_tail_that_an_unclean_election_has_replaced_rejoins() {
     let mut cluster = RunningCluster::start(3, &SETTINGS);
@@ -193,13 +202,8 @@ fn a_replica_with_damage_in_the_tail_that_an_unclean_election_has_replaced_rejoi
     let fill = |broker: &RunningBroker, letter: &str| {
         (0..8).for_each(|_| drop(brokerctl(broker, "produce t", &format!("{}\n", letter.repeat(200_000)))));
     };
-    let mut client = Client::new(cluster.node(old));
-    let coordinator = find_coordinator(&mut client, TRANSACTION_KEY_TYPE, TRANSACTIONAL_ID);
-    let mut coordinator = Client::new(cluster.node(coordinator as usize));
-    let mut producer = Producer::init(&mut coordinator, Protocol::New);
-    wait_until(|| producer.write(&mut client, 0, "aborted") == ErrorCode::NONE);
-    assert_eq!(producer.end(&mut coordinator, false), ErrorCode::NONE);
-    wait_until(|| end_offsets(&mut client, 0) == (2, 2));
+    abort_transaction(&cluster, old);
+    wait_until(|| end_offsets(&mut Client::new(cluster.node(old)), 0) == (2, 2));
 
     assert_eq!(cluster.terminate(new), Some(0));
     fill(cluster.node(old), "o");
@@ -217,6 +221,47 @@ fn a_replica_with_damage_in_the_tail_that_an_unclean_election_has_replaced_rejoi
     assert_eq!(cluster.terminate(new), Some(0));
     wait_until(|| json(cluster.node(old), "topic describe t")["partitions"][0]["leader"] == old);
     assert!(committed_values(&mut Client::new(cluster.node(old)), 0) == vec!["n".repeat(200_000); 8]);
+}
+
+#[test]
+fn a_truncation_stops_waiting_for_lost_records_when_the_leader_deletes_them() {
+    let settings = [&SETTINGS[..], &["log_retention_check_interval_ms=100"]].concat();
+    let mut cluster = RunningCluster::start(3, &settings);
+    // The transaction's timestamp is old.
+    let configs =
+        "-c segment.bytes=1048576 -c segment.ms=9000000000000 -c retention.ms=-1 -c min.insync.replicas=1";
+    let create = format!("topic create t --partitions 1 --replication-factor 2 {configs}");
+    brokerctl(cluster.node(1), &create, "");
+    let replicas = json(cluster.node(1), "topic describe t")["partitions"][0]["replicas"].clone();
+    let [old, new] = [0, 1].map(|index| replicas[index].as_u64().unwrap() as usize);
+    let fill = |broker: &RunningBroker, letter: &str| {
+        (0..8).for_each(|_| drop(brokerctl(broker, "produce t", &format!("{}\n", letter.repeat(200_000)))));
+    };
+    fill(cluster.node(old), "c");
+    abort_transaction(&cluster, old);
+    wait_until(|| end_offsets(&mut Client::new(cluster.node(old)), 0) == (10, 10));
+    assert_eq!(cluster.terminate(new), Some(0));
+    fill(cluster.node(old), "o");
+    assert_eq!(cluster.terminate(old), Some(0));
+    let [old_log, new_log] = [old, new].map(|id| cluster.data_dir(id).join("topics/t-0"));
+    [&old_log, &new_log].iter().for_each(|log| fs::remove_file(&files(log, ".log")[0]).unwrap());
+    // The truncation rebuilds this index from all earlier records.
+    fs::remove_file(&files(&old_log, ".txnindex")[0]).unwrap();
+    cluster.restart(new);
+    wait_until(|| try_brokerctl(cluster.node(new), "partition elect t --unclean", "").is_ok());
+    fill(cluster.node(new), "n");
+
+    cluster.restart(old);
+    wait_until(|| cluster.log(old).contains("truncation is waiting"));
+    // While the leader has the segment, it can serve the deleted offsets as a gap.
+    cluster.node(old).suspend();
+    brokerctl(cluster.node(new), "records delete t --before 10 --execute", "");
+    wait_until(|| !new_log.join(format!("{:020}.log", 0)).exists());
+    cluster.node(old).resume();
+    wait_until_intact(cluster.node(new));
+    assert_eq!(cluster.terminate(new), Some(0));
+    wait_until(|| json(cluster.node(old), "topic describe t")["partitions"][0]["leader"] == old);
+    assert!(brokerctl(cluster.node(old), "consume t", "") == format!("{}\n", "n".repeat(200_000)).repeat(8));
 }
 
 #[test]

@@ -74,6 +74,12 @@ impl<'a, H: ControllerHost> Peers<'a, H> {
             self.unresponsive.borrow_mut().insert(peer);
             return unavailable;
         };
+        // A truncation may be waiting for records that the leader has deleted, and the leader sends no message
+        // until its probe is answered.
+        if let Some(replica) = self.shard.replicas().get(&self.log.id()) {
+            let epoch = LeaderEpoch(response.current_leader_epoch);
+            replica.record_leader_start(epoch, Offset(response.log_start_offset));
+        }
         let next_offset = Offset(response.next_offset);
         match ErrorCode(response.error_code) {
             ErrorCode::NONE
@@ -227,9 +233,18 @@ async fn read(
         next_offset: next.0,
         ..Default::default()
     };
-    let out_of_range = |until: Offset| error_response(ErrorCode::OFFSET_OUT_OF_RANGE, until.min(offsets.end));
     let Some(log) = shard.store().partition(&id) else {
         return error_response(ErrorCode::NOT_LEADER_OR_FOLLOWER, offsets.end);
+    };
+    let current_leader_epoch = || {
+        let leader =
+            shard.replicas().get(&id).filter(|replica| matches!(replica.role(), Role::Leader { .. }));
+        leader.map_or(LeaderEpoch::UNKNOWN, |replica| replica.leader_epoch()).0
+    };
+    let out_of_range = |until: Offset| ReadReplicaResponse {
+        current_leader_epoch: current_leader_epoch(),
+        log_start_offset: log.local_start_offset().0,
+        ..error_response(ErrorCode::OFFSET_OUT_OF_RANGE, until.min(offsets.end))
     };
     let is_intact_leader = || {
         shard.partition_state(&id).is_some_and(|state| state.leader == shard.broker_id()) && !log.is_damaged()
@@ -267,10 +282,8 @@ async fn read(
     }
     let (state, broker_id) = (shard.partition_state(&id), shard.broker_id());
     let is_in_sync = state.as_ref().is_some_and(|state| state.in_sync_replicas.contains(&broker_id));
-    let leader_replica =
-        shard.replicas().get(&id).filter(|replica| matches!(replica.role(), Role::Leader { .. }));
     ReadReplicaResponse {
-        current_leader_epoch: leader_replica.map_or(LeaderEpoch::UNKNOWN, |replica| replica.leader_epoch()).0,
+        current_leader_epoch: current_leader_epoch(),
         next_offset: next_offset.0,
         leader_epoch: log.epoch_of_record(Offset(next_offset.0 - 1)).unwrap_or(LeaderEpoch::UNKNOWN).0,
         is_committed: is_in_sync && next_offset <= log.offsets().high_watermark,

@@ -44,6 +44,7 @@ pub fn receive<H: Host>(
             );
             continue;
         };
+        hosted.record_leader_start(append.leader_epoch, consumer_start_offset);
         let received = ReceivedAppend {
             route,
             append,
@@ -178,9 +179,7 @@ async fn handle_append<H: Host>(
             ReplicaEvent::Received { from, append, batches: &spans, outcome: &outcome },
         );
         let AppendOutcome::Diverged { common_end } = outcome else { break outcome };
-        let truncated =
-            truncate_divergent_tail(host, hosted, common_end, *consumer_start_offset, &mut effects);
-        if let Err(error) = truncated.await {
+        if let Err(error) = truncate_divergent_tail(host, hosted, common_end, &mut effects).await {
             return fail_replica(host, hosted, error);
         }
     };
@@ -198,9 +197,7 @@ async fn handle_append<H: Host>(
             }
             let restart =
                 restart_at.map(|offset| (offset, received.seed.as_deref().cloned().unwrap_or_default()));
-            let truncated =
-                truncate_durably(host, hosted, restart, truncate_to, *consumer_start_offset, &mut effects);
-            if let Err(error) = truncated.await {
+            if let Err(error) = truncate_durably(host, hosted, restart, truncate_to, &mut effects).await {
                 return fail_replica(host, hosted, error);
             }
             for batch in &batches[skip..] {
@@ -218,9 +215,7 @@ async fn handle_append<H: Host>(
             }
             release::record_match(hosted, append.leader_epoch, match_end);
             let start = log_start_offset.unwrap_or(Offset::ZERO).max(match_end.min(*consumer_start_offset));
-            if let Err(error) = hosted.log.advance_log_start(release::permitted_start(hosted, start)) {
-                broker_log::debug!(partition = %hosted.id, %error, "cannot advance the log start offset");
-            }
+            advance_log_start(hosted, start);
             hosted.log.forget_deleted_transactions(*consumer_start_offset);
             log_start::report(host, hosted, append);
         }
@@ -239,7 +234,7 @@ async fn truncate_to_high_watermark<H: Host>(host: &Rc<H>, hosted: &Rc<HostedRep
         return;
     }
     let mut effects = Vec::new();
-    match truncate_durably(host, hosted, None, truncate_to, Offset::ZERO, &mut effects).await {
+    match truncate_durably(host, hosted, None, truncate_to, &mut effects).await {
         Ok(()) => apply_effects(host, hosted, effects),
         Err(error) => fail_replica(host, hosted, error),
     }
@@ -251,7 +246,6 @@ async fn truncate_divergent_tail<H: Host>(
     host: &Rc<H>,
     hosted: &HostedReplica<H::Disk>,
     common_end: Offset,
-    leader_start: Offset,
     effects: &mut Vec<Effect>,
 ) -> Result<(), ReadError> {
     let floor = hosted.replica.borrow().log().start();
@@ -259,7 +253,7 @@ async fn truncate_divergent_tail<H: Host>(
     // The log does not know how far the compaction of the replica that it has copied had reached.
     let common_end = if hosted.log.may_be_compacted_beyond(floor) { floor } else { common_end };
     let truncate = async || {
-        skip_deleted_records(hosted, leader_start, common_end)?;
+        skip_deleted_records(hosted, common_end);
         host.store().truncate_to_last_batch(&hosted.id, floor, common_end).await
     };
     hosted.divergent_from.set(Some(common_end));
@@ -274,22 +268,21 @@ async fn truncate_divergent_tail<H: Host>(
 }
 
 /// Adopts the leader's log start before a truncation at `end`, if records are missing. They may block the
-/// truncation, and no repair finds those that the leader has deleted. A queued probe may have a later start.
-fn skip_deleted_records<D: Disk>(
-    hosted: &HostedReplica<D>,
-    leader_start: Offset,
-    end: Offset,
-) -> Result<(), ReadError> {
-    if hosted.log.damage().missing.is_empty() {
-        return Ok(());
+/// truncation, and no repair finds those that the leader has deleted.
+fn skip_deleted_records<D: Disk>(hosted: &HostedReplica<D>, end: Offset) {
+    if let Some(start) = hosted.leader_start()
+        && !hosted.log.damage().missing.is_empty()
+    {
+        advance_log_start(hosted, start.min(end));
     }
-    let latest_start = hosted.work.borrow().iter().fold(leader_start, |start, work| match work {
-        Work::Append(queued) if queued.append.leader_epoch >= hosted.leader_epoch() => {
-            start.max(queued.consumer_start_offset)
-        }
-        _ => start,
-    });
-    hosted.log.advance_log_start(release::permitted_start(hosted, latest_start.min(end))).map(drop)
+}
+
+/// Advances the log start offset toward `start`. After a failure, such as a full journal, the next message or
+/// retry repeats it.
+fn advance_log_start<D: Disk>(hosted: &HostedReplica<D>, start: Offset) {
+    if let Err(error) = hosted.log.advance_log_start(release::permitted_start(hosted, start)) {
+        broker_log::debug!(partition = %hosted.id, %error, "cannot advance the log start offset");
+    }
 }
 
 /// Schedules the truncation of a follower's records beyond the leader's log end, which otherwise remain until
@@ -308,7 +301,7 @@ async fn truncate_stale_tail<H: Host>(host: &Rc<H>, hosted: &Rc<HostedReplica<H:
     host.on_replica_event(hosted, ReplicaEvent::TruncationStarted);
     hosted.replica.borrow_mut().on_truncated(end);
     let mut effects = Vec::new();
-    match truncate_durably(host, hosted, None, Some(end), Offset::ZERO, &mut effects).await {
+    match truncate_durably(host, hosted, None, Some(end), &mut effects).await {
         Ok(()) => apply_effects(host, hosted, effects),
         Err(error) => fail_replica(host, hosted, error),
     }
@@ -320,7 +313,6 @@ async fn truncate_durably<H: Host>(
     hosted: &HostedReplica<H::Disk>,
     restart: Option<(Offset, storage::partition::Seed)>,
     truncate_to: Option<Offset>,
-    leader_start: Offset,
     effects: &mut Vec<Effect>,
 ) -> Result<(), ReadError> {
     let restart_at = restart.as_ref().map(|(offset, _)| *offset);
@@ -332,7 +324,7 @@ async fn truncate_durably<H: Host>(
     }
     if let Some(to) = truncate_to {
         let truncate = async || {
-            skip_deleted_records(hosted, leader_start, to)?;
+            skip_deleted_records(hosted, to);
             host.store().truncate_to(&hosted.id, to).await
         };
         retry_while_blocked(host, hosted, truncate).await?;
@@ -370,6 +362,7 @@ pub(super) async fn retry_while_blocked<H: Host, T>(
 ) -> Result<T, ReadError> {
     let is_corrupt =
         |error: &ReadError| matches!(error, ReadError::Storage(_)) && !hosted.log.damage().corrupt.is_empty();
+    let mut is_logged = false;
     while is_current(host, hosted) {
         match operation().await {
             Err(error)
@@ -387,6 +380,9 @@ pub(super) async fn retry_while_blocked<H: Host, T>(
             {
                 if let Err(closing @ storage::StorageError::Closing) = host.store().writable() {
                     return Err(closing.into());
+                }
+                if !std::mem::replace(&mut is_logged, true) {
+                    broker_log::info!(partition = %hosted.id, %error, "a truncation is waiting for a repair or for disk space");
                 }
                 host.sleep(RETRY_BACKOFF).await;
             }

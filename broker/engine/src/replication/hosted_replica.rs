@@ -65,6 +65,8 @@ pub struct HostedReplica<D: Disk> {
     pub(super) divergent_from: Cell<Option<Offset>>,
     /// The latest contact from the leader, which determines the route of replies.
     pub(super) leader_contact: Cell<Option<LeaderContact>>,
+    /// The latest known leader's epoch and local log start offset. Updated even while the work queue is blocked.
+    leader_start: Cell<(LeaderEpoch, Offset)>,
     pub(super) work: RefCell<VecDeque<Work>>,
     pub(super) is_busy: Cell<bool>,
     /// Whether the replica is scheduled for the next tick.
@@ -99,6 +101,7 @@ impl<D: Disk> HostedReplica<D> {
             divergent_from: Cell::new(None),
             replica: RefCell::new(Replica::new(config, positions)),
             leader_contact: Cell::new(None),
+            leader_start: Cell::new((LeaderEpoch::UNKNOWN, Offset::ZERO)),
             work: RefCell::default(),
             is_busy: Cell::new(false),
             needs_tick: Cell::new(false),
@@ -253,6 +256,17 @@ impl<D: Disk> HostedReplica<D> {
         if leader_contact.supersedes(self.leader_contact.get()) {
             self.leader_contact.set(Some(leader_contact));
         }
+    }
+
+    /// Records that the leader of `epoch` has deleted its local records below `start`.
+    pub(crate) fn record_leader_start(&self, epoch: LeaderEpoch, start: Offset) {
+        self.leader_start.set(self.leader_start.get().max((epoch, start)));
+    }
+
+    /// Returns the local log start offset of the current leader or a later one, if it is known.
+    pub(super) fn leader_start(&self) -> Option<Offset> {
+        let (epoch, start) = self.leader_start.get();
+        (epoch >= self.leader_epoch()).then_some(start)
     }
 
     /// Fails all waiting producers and deletions with `NotLeader`.
