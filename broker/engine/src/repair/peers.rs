@@ -179,6 +179,13 @@ impl<H: ControllerHost> RecordSource for Peers<'_, H> {
             None => Some(RepairFetch::Unavailable { until: offsets.end }),
         }
     }
+
+    fn retained(&self, offsets: Range<Offset>) -> Range<Offset> {
+        let leader_start =
+            self.shard.replicas().get(&self.log.id()).and_then(|replica| replica.leader_start());
+        let start = leader_start.map_or(offsets.start, |start| start.max(offsets.start));
+        start..self.pending_truncation().map_or(offsets.end, |to| to.min(offsets.end)).max(start)
+    }
 }
 
 fn begins_with_gap(fetched: &RepairFetch, start: Offset) -> bool {
@@ -284,6 +291,7 @@ async fn read(
     let is_in_sync = state.as_ref().is_some_and(|state| state.in_sync_replicas.contains(&broker_id));
     ReadReplicaResponse {
         current_leader_epoch: current_leader_epoch(),
+        log_start_offset: log.local_start_offset().0,
         next_offset: next_offset.0,
         leader_epoch: log.epoch_of_record(Offset(next_offset.0 - 1)).unwrap_or(LeaderEpoch::UNKNOWN).0,
         is_committed: is_in_sync && next_offset <= log.offsets().high_watermark,

@@ -264,7 +264,7 @@ impl<D: Disk> HostedReplica<D> {
     }
 
     /// Returns the local log start offset of the current leader or a later one, if it is known.
-    pub(super) fn leader_start(&self) -> Option<Offset> {
+    pub(crate) fn leader_start(&self) -> Option<Offset> {
         let (epoch, start) = self.leader_start.get();
         (epoch >= self.leader_epoch()).then_some(start)
     }

@@ -54,6 +54,11 @@ pub trait RecordSource {
     /// Fetches the first records of `offsets` from an undamaged leader. Returns `None` if its log ends before
     /// `offsets`.
     async fn fetch_from_leader(&self, offsets: Range<Offset>) -> Option<RepairFetch>;
+
+    /// The part of `offsets` that the log is not about to delete or truncate. Only a loss there is an error.
+    fn retained(&self, offsets: Range<Offset>) -> Range<Offset> {
+        offsets
+    }
 }
 
 impl<D: Disk> ShardStore<D> {
@@ -209,11 +214,12 @@ impl<D: Disk> ShardStore<D> {
             return swapped;
         }
         add(&self.shared.counters.repaired_segments, 1);
+        let retained = source.retained(offsets);
         let missing: Vec<_> = log
             .state
             .borrow()
             .damage
-            .missing_within(offsets)
+            .missing_within(retained)
             .map(|range| range.start.0..=range.end.0 - 1)
             .collect();
         let partition = format!("{}-{}", log.topic, log.id.partition);
