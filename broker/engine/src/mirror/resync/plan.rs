@@ -176,9 +176,9 @@ impl<H: MirrorHost> Attempt<H> {
             // A chunk stores the outcomes of its transactions, so open ones must continue in the local log.
             let is_evicted =
                 stable_end < end && stable_end < log.local_start_offset() && log.is_remote(stable_end);
-            // Uploaded records may be evicted before the truncation. A cut prevents that.
-            let is_uploaded = log.manifest().is_some_and(|manifest| stable_end < end.min(manifest.end));
-            let may_be_evicted = is_evicted || has_source && is_uploaded;
+            // Records may be uploaded and evicted between this plan and the truncation. A cut prevents that.
+            let may_be_evicted =
+                is_evicted || has_source && stable_end < end && log.config().tiering.is_some();
             if (may_be_evicted || log.clean_end() > stable_end) && !has_source {
                 let cause = "records after the cut have already affected the log's compaction or tiering";
                 return Err(self.cannot_return(cause, end));
