@@ -3,8 +3,10 @@
 //! Producers and consumers run in both clusters. Transactors run in a cluster from when it takes over until
 //! its topics become copies, so they go on in a source that has not learned of a failover.
 
+use broker_engine::replication::Host;
 use coord::metadata::mirror::{Phase, Switch};
 use coord::planted::PlantedBug;
+use storage::config::WriteAccess;
 use storage::{Offset, TopicIdPartition};
 
 use super::checks::{Checked, Clusters};
@@ -288,10 +290,10 @@ impl Pair {
             let clusters = self.clusters(side);
             let source = clusters.other_id(id).and_then(|id| clusters.other.history(id));
             let copy = clusters.own.mirror().and_then(|mirror| mirror.partition(id));
-            let is_followed = |start: &Offset| {
-                clusters.own.is_copy(clusters.own.topic_name(id))
-                    && copy.is_none_or(|it| it.kept_below < *start)
-            };
+            // A replaced leader copies until it learns of the failover, or finds itself stale.
+            let is_copy =
+                clusters.own.is_copy(clusters.own.topic_name(id)) || self.worlds[side].has_copying_leader(id);
+            let is_followed = |start: &Offset| is_copy && copy.is_none_or(|it| it.kept_below < *start);
             if let Some(start) = source.map(|source| source.requested_log_start).filter(is_followed) {
                 let own = &mut self.worlds[side].oracle.history_mut(id).requested_log_start;
                 *own = start.max(*own);
@@ -319,5 +321,16 @@ impl Pair {
             Target::Controller => world.active_controller().unwrap_or(any),
         };
         world.schedule(world.now_us + delay_us, Event::Call { node, call });
+    }
+}
+
+impl World {
+    /// Whether a running broker leads the partition, and copies it according to its own metadata.
+    fn has_copying_leader(&self, id: TopicIdPartition) -> bool {
+        self.nodes.iter().filter(|node| node.process.is_some()).any(|node| {
+            let shard = node.machine.shard();
+            shard.replicas().get(&id).is_some_and(|replica| replica.check_append(false).is_ok())
+                && node.machine.log(id).is_some_and(|log| log.config().access == WriteAccess::Copy)
+        })
     }
 }
