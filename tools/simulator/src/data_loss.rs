@@ -91,7 +91,10 @@ impl World {
         let partitions: Vec<_> = self.partitions().map(|(id, state)| (id, state.clone())).collect();
         let Some((id, state)) = self.random.pick(&partitions) else { return };
         let mut nodes: Vec<usize> = complete_replicas(state).collect();
-        if nodes.len() < 2 || !nodes.iter().all(|node| self.may_lose_logs(*node)) {
+        if nodes.len() < 2
+            || self.oracle.may_discard_followers(*id)
+            || !nodes.iter().all(|node| self.may_lose_logs(*node))
+        {
             return;
         }
         let first = self.random.below(nodes.len() as u64) as usize;

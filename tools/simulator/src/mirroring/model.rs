@@ -88,6 +88,14 @@ impl MirrorModel {
     }
 }
 
+/// The suffix that a partition's replicas are discarding.
+pub(crate) fn pending_truncation(image: &MetadataImage, id: TopicIdPartition) -> Option<Truncation> {
+    match image.mirrors().get(MIRROR)?.partition(id)?.state {
+        PartitionState::Truncating(truncation) => Some(truncation),
+        _ => None,
+    }
+}
+
 impl Oracle {
     pub(super) fn model(&mut self) -> &mut MirrorModel {
         self.mirroring.as_mut().expect("the run has two clusters")
@@ -176,8 +184,15 @@ impl Oracle {
 
     /// Whether the replicas are discarding a suffix of the partition.
     pub(crate) fn is_truncating(&self, id: TopicIdPartition) -> bool {
+        pending_truncation(&self.committed_image, id).is_some()
+    }
+
+    /// Whether a resync may be about to make the leader's log the only copy, after verifying it. The followers
+    /// of a compacted log then discard all of theirs.
+    pub(crate) fn may_discard_followers(&self, id: TopicIdPartition) -> bool {
         let partition = self.mirror().and_then(|mirror| mirror.partition(id));
-        partition.is_some_and(|partition| matches!(partition.state, PartitionState::Truncating(_)))
+        partition.is_some_and(|partition| matches!(partition.state, PartitionState::Resyncing(_)))
+            && self.history(id).is_some_and(|history| history.compaction.is_some())
     }
 
     /// Whether an unclean election has chosen a leader that has yet to start.
