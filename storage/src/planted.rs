@@ -177,10 +177,12 @@ pub enum PlantedBug {
     MissedTombstonesIgnored,
     /// A resync truncates a log without saving its suffix.
     SuffixNotSaved,
+    /// A resync drops the whole chunk in which it truncates, if the leader has its records.
+    KeptRecordsDroppedFromBucket,
 }
 
 impl PlantedBug {
-    pub const ALL: [PlantedBug; 81] = [
+    pub const ALL: [PlantedBug; 82] = [
         PlantedBug::AckBeforeSync,
         PlantedBug::HighWatermarkIgnoresPendingIsr,
         PlantedBug::TruncateToHighWatermark,
@@ -262,6 +264,7 @@ impl PlantedBug {
         PlantedBug::CommittingTransactionsAborted,
         PlantedBug::MissedTombstonesIgnored,
         PlantedBug::SuffixNotSaved,
+        PlantedBug::KeptRecordsDroppedFromBucket,
     ];
 
     pub fn affects_replication(self) -> bool {

@@ -16,6 +16,7 @@ use super::compaction::{CompactionModel, find_lost_marker};
 use super::history::Rewind;
 use super::history::{AcknowledgedBatch, History};
 use super::message::TRANSACTIONS_TOPIC;
+use super::mirroring::pending_truncation;
 use super::ownership::GroupModel;
 use super::shard::{LogContent, StoredBatch};
 use super::streams::RunningTasks;
@@ -290,7 +291,12 @@ impl Oracle {
                 if has_transaction_states && let Err(text) = self.transactions.on_states_committed(batch) {
                     problem = Some(text);
                 }
-                if has_manifests && let Err(text) = self.manifests.on_committed(batch) {
+                let kept_end = |id| {
+                    let truncation = pending_truncation(&self.committed_image, id)?;
+                    let is_intact = !self.counts.contains_key("damaged objects");
+                    (is_intact && !truncation.restarts).then_some(truncation.stable_end)
+                };
+                if has_manifests && let Err(text) = self.manifests.on_committed(batch, kept_end) {
                     problem = Some(text);
                 }
                 if has_znodes && let Err(text) = self.znodes.on_committed(batch, self.now_us) {

@@ -4,6 +4,7 @@
 use std::rc::Rc;
 
 use coord::metadata::mirror::Truncation;
+use coord::planted::PlantedBug;
 use coord::remote::Command;
 use storage::remote::{FoundChunk, Manifest};
 use storage::{LeaderEpoch, PartitionLog};
@@ -55,13 +56,15 @@ async fn truncate<H: RemoteHost>(
         if truncation.restarts || chunk.start >= end {
             continue;
         }
-        if chunk.start >= log.local_start_offset() {
+        // The kept records stay in the bucket even if this log has them: its followers may have evicted theirs.
+        let kept = copy::truncate_chunk(&**host, (id, &old), &FoundChunk::new(chunk, epoch), end).await?;
+        let is_dropped = kept.is_some_and(|kept| kept.is_lost())
+            || log.config().planted.has(PlantedBug::KeptRecordsDroppedFromBucket);
+        if is_dropped && chunk.start >= log.local_start_offset() {
             // The leader uploads these records again.
             end = chunk.start;
         } else {
-            shortened.extend(
-                copy::truncate_chunk(&**host, (id, &old), &FoundChunk::new(chunk, epoch), end).await?,
-            );
+            shortened.extend(kept);
         }
     }
     if dropped.first().is_some_and(|first| first.is_page) {

@@ -20,7 +20,7 @@ use std::rc::Rc;
 
 use coord::metadata::MetadataImage;
 use coord::types::BrokerId;
-pub(crate) use model::MirrorModel;
+pub(crate) use model::{MirrorModel, pending_truncation};
 pub(crate) use pair::Pair;
 
 use crate::random::Random;

@@ -8,7 +8,7 @@ use coord::remote::CatalogRecord;
 use protocol::records::RecordIter;
 use storage::disk::Disk;
 use storage::remote::Manifest;
-use storage::{Offset, PartitionLog};
+use storage::{Offset, PartitionLog, TopicIdPartition};
 
 use crate::oracle::Oracle;
 use crate::shard::StoredBatch;
@@ -30,14 +30,25 @@ impl Manifests {
     }
 
     /// Records the manifests of a committed batch, and checks that their writer and offsets never decrease
-    /// within a generation.
-    pub(crate) fn on_committed(&mut self, batch: &StoredBatch) -> Result<(), String> {
+    /// within a generation. `kept_end` returns the offset below which a pending truncation must keep all chunks.
+    pub(crate) fn on_committed(
+        &mut self,
+        batch: &StoredBatch,
+        kept_end: impl Fn(TopicIdPartition) -> Option<Offset>,
+    ) -> Result<(), String> {
         let view = batch.view();
         for record in RecordIter::new(&view, view.payload()).flatten() {
-            if let CatalogRecord::Manifest(_, Some(new)) =
+            if let CatalogRecord::Manifest(id, Some(new)) =
                 CatalogRecord::decode(record.key.unwrap_or_default(), record.value)
                     .map_err(|error| error.to_string())?
             {
+                let mut latest = self.0.values().filter_map(|versions| versions.last());
+                if let Some(end) = kept_end(id)
+                    && let Some(old) = latest.find(|old| old.after_truncation().generation == new.generation)
+                    && new.end < old.end.min(end)
+                {
+                    return Err(format!("a truncation at {end} replaces {old:?} with {new:?}"));
+                }
                 let versions = self.0.entry(new.generation).or_default();
                 let regresses = |old: &&Manifest| {
                     new.writer < old.writer || new.end < old.end || new.log_start < old.log_start
