@@ -43,7 +43,7 @@ impl Manifests {
                     .map_err(|error| error.to_string())?
             {
                 let mut latest = self.0.values().filter_map(|versions| versions.last());
-                if let Some(end) = kept_end(id)
+                if let Some(end) = kept_end(id).filter(|_| !self.0.contains_key(&new.generation))
                     && let Some(old) = latest.find(|old| old.after_truncation().generation == new.generation)
                     && new.end < old.end.min(end)
                 {
