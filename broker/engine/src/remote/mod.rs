@@ -52,5 +52,5 @@ pub use host::RemoteHost;
 pub use scrub::{missing_offsets, verify_from};
 pub use state::{RemoteSettings, RemoteState};
 pub use tasks::start;
-pub(crate) use truncation::truncate_manifest;
+pub(crate) use truncation::{check_manifest_truncation, truncate_manifest};
 pub use writer::delete_records;

@@ -7,10 +7,36 @@ use coord::metadata::mirror::Truncation;
 use coord::planted::PlantedBug;
 use coord::remote::Command;
 use storage::remote::{FoundChunk, Manifest};
-use storage::{LeaderEpoch, PartitionLog};
+use storage::{LeaderEpoch, Offset, PartitionLog};
 
 use super::state::TieringError;
 use super::{RemoteHost, catalog, copy, pages};
+
+/// Reads what [`truncate_manifest`] would, and changes nothing. Fails if the bucket is unavailable, or if evicted
+/// records that it must rewrite are damaged.
+pub(crate) async fn check_manifest_truncation<H: RemoteHost>(
+    host: &H,
+    log: &PartitionLog<H::Disk>,
+    stable_end: Offset,
+) -> Result<(), String> {
+    let Some(manifest) = log.manifest() else { return Ok(()) };
+    let dropped = &manifest.extents[manifest.extents.partition_point(|extent| extent.end <= stable_end)..];
+    let check = async || -> Result<(), TieringError> {
+        let chunks = pages::chunks(host, log.id(), dropped).await?;
+        let Some(chunk) = chunks.iter().find(|chunk| chunk.start < stable_end && stable_end < chunk.end)
+        else {
+            return Ok(());
+        };
+        let objects = host.remote().objects(log.id())?;
+        let mut damage =
+            objects.verify(chunk, chunk.start..stable_end, async |_| Ok::<_, TieringError>(())).await?;
+        match damage.pop().filter(|_| chunk.start < log.local_start_offset()) {
+            Some(damage) => Err(damage.cause.into()),
+            None => Ok(()),
+        }
+    };
+    check().await.map_err(|error| error.to_string())
+}
 
 /// Removes all that follows the truncation's stable end from the catalog's manifest, as the leader of `epoch`.
 /// Returns the manifest, if there is one. Repeating it removes nothing more.
@@ -74,8 +100,7 @@ async fn truncate<H: RemoteHost>(
     garbage.extend(dropped.iter().filter(|extent| extent.is_page).map(|page| page.object));
     if end < new.end {
         (new.end, new.log_start) = (end, new.log_start.min(end));
-        new.last_epoch =
-            (end > new.log_start).then(|| log.epoch_of_record(storage::Offset(end.0 - 1))).flatten();
+        new.last_epoch = (end > new.log_start).then(|| log.epoch_of_record(Offset(end.0 - 1))).flatten();
     }
     new.clean_end = new.clean_end.min(end);
     send(Command::Truncate(new, garbage)).await

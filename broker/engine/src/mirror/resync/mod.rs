@@ -32,6 +32,7 @@ use self::save::SharedCheckpoint;
 use super::leader::followers_may_have_tail;
 use super::source::{Source, SourceError};
 use super::{MirrorHost, control};
+use crate::remote::check_manifest_truncation;
 
 const LOGGER: &str = "broker::mirror";
 
@@ -209,6 +210,8 @@ impl<H: MirrorHost> Attempt<H> {
                 if !self.log.config().planted.has(PlantedBug::SuffixNotSaved) {
                     self.save(&plan).await?;
                 }
+                // Saving may take long.
+                self.check_intact(&plan.truncation).await?;
                 LeaderEvent::Saved(plan.truncation)
             }
         };
@@ -227,6 +230,10 @@ impl<H: MirrorHost> Attempt<H> {
             let (host, id, end) = (Rc::clone(&self.host), self.log.id(), truncation.end);
             self.uncanceled(async move { Ok(host.store().check_truncation(&id, end).await?) }).await?;
         }
+        // The partition is readable while it waits here, but not once it is truncating.
+        check_manifest_truncation(&*self.host, &self.log, truncation.stable_end).await.map_err(|error| {
+            ResyncError::Blocked(format!("cannot read the tiered records that it must keep: {error}"))
+        })?;
         // The followers of a compacted log may discard all of theirs, and copy this one again.
         let has_followers = self.log.config().cleanup_compact && self.log.is_replicated();
         let mut next = has_followers.then_some(storage::Offset::ZERO);
