@@ -75,7 +75,7 @@ impl<'a, H: ControllerHost> Peers<'a, H> {
             return unavailable;
         };
         // A truncation may be waiting for records that the leader has deleted, and the leader sends no message
-        // until its probe is answered.
+        // until the follower replies to its probe.
         if let Some(replica) = self.shard.replicas().get(&self.log.id()) {
             let epoch = LeaderEpoch(response.current_leader_epoch);
             replica.record_leader_start(epoch, Offset(response.log_start_offset));
