@@ -309,8 +309,9 @@ mod tests {
 
     #[test]
     fn a_wildcard_address_conflicts_with_a_specific_one_but_two_specific_ones_do_not() {
-        let first = bind_all(loopback(0), 1).expect("a free port");
-        let port = first.address.port();
+        // A port that is free on loopback may be in use on another address.
+        let port = bind_all(SocketAddr::from(([0; 4], 0)), 1).expect("a free port").address.port();
+        let first = bind_all(loopback(port), 1).expect("free");
         for all in [SocketAddr::from(([0; 4], port)), SocketAddr::from(([0u16; 8], port))] {
             // Without IPv6, the bind fails for that reason instead.
             assert!(bind_all(all, 1).is_err(), "{all}");
