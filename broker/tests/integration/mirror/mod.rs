@@ -150,12 +150,13 @@ fn describe(broker: &RunningBroker) -> Value {
 /// Waits until the description of [`MIRROR`] meets a condition, and returns it. A timeout shows the last one.
 #[track_caller]
 fn await_mirror(broker: &RunningBroker, condition: impl Fn(&Value) -> bool) -> Value {
-    let (mut mirror, deadline) = (Value::Null, Instant::now() + DEADLINE * 3 / 4);
+    let (mut mirror, mut is_met, deadline) = (Value::Null, false, Instant::now() + DEADLINE * 3 / 4);
     wait_until(|| {
         mirror = describe(broker);
-        condition(&mirror) || Instant::now() > deadline
+        is_met = condition(&mirror);
+        is_met || Instant::now() > deadline
     });
-    assert!(condition(&mirror), "timed out: {mirror}");
+    assert!(is_met, "timed out: {mirror}");
     mirror
 }
 

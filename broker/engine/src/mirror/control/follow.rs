@@ -69,7 +69,9 @@ impl<H: MirrorHost> Driver<H> {
                 Err(_) => {}
             }
             while let Ok(delay_ms @ 1..) = u64::try_from(due_ms - self.host.now_ms()) {
-                self.host.sleep(Duration::from_millis(delay_ms).min(self.ticks(CUT_INTERVAL_TICKS))).await;
+                // A failed pass is retried before its problem is reported.
+                let ticks = if passes.due_ms <= self.host.now_ms() { 1 } else { CUT_INTERVAL_TICKS };
+                self.host.sleep(Duration::from_millis(delay_ms).min(self.ticks(ticks))).await;
                 self.pass_if_due(&mut passes).await;
             }
         }
