@@ -10,7 +10,7 @@ use protocol::records::iter_batches;
 use storage::{Offset, TopicIdPartition};
 
 use super::reader::READ_BYTES;
-use super::transactions::OpenTransactions;
+use super::transactions::{OpenTransactions, Suffix};
 use super::{Attempt, MirrorHost, ResyncError};
 use crate::mirror::leader::{lacks_records, may_be_compacted};
 use crate::mirror::source::{FetchPosition, FetchSession, Source, SourceError, SourceFetch};
@@ -170,15 +170,17 @@ impl<H: MirrorHost> Attempt<H> {
         } else if end <= log_start {
             return restart(end);
         }
+        let mut suffix = Suffix::empty(log.offsets().log_end_offset);
         loop {
-            let OpenTransactions { open, may_be_compacted } = self.open_transactions(log_start..end).await?;
+            let OpenTransactions { open, may_be_compacted } =
+                self.open_transactions(log_start..end, &mut suffix).await?;
             let stable_end = open.values().copied().fold(end, Offset::min);
             // A chunk stores the outcomes of its transactions, so open ones must continue in the local log.
             let is_evicted =
                 stable_end < end && stable_end < log.local_start_offset() && log.is_remote(stable_end);
-            // Records may be uploaded and evicted between this plan and the truncation. A cut prevents that.
-            let may_be_evicted =
-                is_evicted || has_source && stable_end < end && log.config().tiering.is_some();
+            // A follower may have evicted uploaded records. Nothing is uploaded beyond a cut.
+            let is_uploaded = log.manifest().is_some_and(|manifest| stable_end < end.min(manifest.end));
+            let may_be_evicted = is_evicted || has_source && is_uploaded;
             if (may_be_evicted || log.clean_end() > stable_end) && !has_source {
                 let cause = "records after the cut have already affected the log's compaction or tiering";
                 return Err(self.cannot_return(cause, end));

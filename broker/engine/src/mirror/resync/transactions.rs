@@ -18,6 +18,7 @@ pub(super) struct OpenTransactions {
 }
 
 /// A transactional producer's batches in a range of the log.
+#[derive(Clone, Copy)]
 struct Seen {
     /// Whether the first batch may belong to a transaction that began earlier.
     may_continue: bool,
@@ -28,15 +29,42 @@ struct Seen {
     open_since: Option<Offset>,
 }
 
+/// The transactional producers from an offset to the log end.
+pub(super) struct Suffix {
+    start: Offset,
+    producers: BTreeMap<i64, Seen>,
+}
+
+impl Suffix {
+    pub(super) fn empty(log_end: Offset) -> Self {
+        Suffix { start: log_end, producers: BTreeMap::new() }
+    }
+
+    /// Adds the producers from `start` to the suffix's current start.
+    fn extend_to(&mut self, start: Offset, earlier: BTreeMap<i64, Seen>) {
+        self.start = start;
+        for (producer, earlier) in earlier {
+            let seen = self.producers.entry(producer).or_insert(earlier);
+            seen.may_continue = earlier.may_continue;
+            if earlier.last_marker.is_some() {
+                seen.starts_with_abort = earlier.starts_with_abort;
+            }
+        }
+    }
+}
+
 impl<H: MirrorHost> Attempt<H> {
-    /// The transactions that are open at the end of `kept`. Each is still open or continues in the suffix.
+    /// The transactions that are open at the end of `kept`. Each is still open or continues in the suffix, which
+    /// is extended to that offset.
     pub(super) async fn open_transactions(
         &self,
         kept: Range<Offset>,
+        suffix: &mut Suffix,
     ) -> Result<OpenTransactions, ResyncError> {
         let still_open =
             self.log.producers().into_iter().filter(|producer| producer.transaction_start.is_some());
-        let suffix = self.observe(kept.end..self.log.offsets().log_end_offset).await?;
+        suffix.extend_to(kept.end, self.observe(kept.end..suffix.start).await?);
+        let suffix = &suffix.producers;
         let mut unresolved: BTreeSet<_> = still_open.map(|producer| producer.producer_id.0).collect();
         unresolved.extend(suffix.keys());
         unresolved.retain(|producer| suffix.get(producer).is_none_or(|seen| seen.may_continue));
