@@ -128,7 +128,7 @@ impl Document for Manifest {
 }
 
 /// Returns the extent that contains `offset` and all later extents.
-pub(super) fn extents_from(extents: &[Extent], offset: Offset) -> &[Extent] {
+pub fn extents_from(extents: &[Extent], offset: Offset) -> &[Extent] {
     &extents[extents.partition_point(|extent| extent.end <= offset)..]
 }
 

@@ -43,7 +43,7 @@ pub(crate) use chunk::{Block, Footer};
 pub(crate) use downloads::{Cursors, Reader};
 pub use downloads::{DownloadHost, Downloads};
 pub use inventory::{Inventory, PartitionObjects, RemoteDamage};
-pub use manifest::{Extent, Manifest, Page};
+pub use manifest::{Extent, Manifest, Page, extents_from};
 pub use markers::{Marker, MarkerKind};
 pub use owners::{ClusterInfo, backups};
 pub use pack::{PackEntry, PackId, PackIndex, Piece, SavedLog};

@@ -293,8 +293,7 @@ impl Oracle {
                 }
                 let kept_end = |id| {
                     let truncation = pending_truncation(&self.committed_image, id)?;
-                    let is_intact = !self.counts.contains_key("damaged objects");
-                    (is_intact && !truncation.restarts).then_some(truncation.stable_end)
+                    (!truncation.restarts).then_some(truncation.stable_end)
                 };
                 if has_manifests && let Err(text) = self.manifests.on_committed(batch, kept_end) {
                     problem = Some(text);

@@ -1,44 +1,54 @@
 //! Lowers the tiered end of a mirrored partition whose suffix is saved elsewhere. The log has no manifest
 //! writer meanwhile.
 
+use std::ops::Range;
 use std::rc::Rc;
 
 use coord::metadata::mirror::Truncation;
 use coord::planted::PlantedBug;
 use coord::remote::Command;
-use storage::remote::{FoundChunk, Manifest};
-use storage::{LeaderEpoch, Offset, PartitionLog};
+use storage::remote::{Extent, FoundChunk, Manifest, RemoteDamage, extents_from};
+use storage::{LeaderEpoch, Offset, PartitionLog, TopicIdPartition};
 
 use super::state::TieringError;
-use super::{RemoteHost, catalog, copy, pages};
+use super::{RemoteHost, catalog, copy, follower, pages, probe, scrub};
 
-/// Reads what [`truncate_manifest`] would, and changes nothing. Fails if the bucket is unavailable, or if evicted
-/// records that it must rewrite are damaged.
+/// Reads the records that [`truncate_manifest`] would copy. Fails if the bucket is unavailable, or if they are
+/// damaged. That starts their repair.
 pub(crate) async fn check_manifest_truncation<H: RemoteHost>(
     host: &H,
     log: &PartitionLog<H::Disk>,
-    stable_end: Offset,
+    truncation: &Truncation,
 ) -> Result<(), String> {
     let Some(manifest) = log.manifest() else { return Ok(()) };
-    let dropped = &manifest.extents[manifest.extents.partition_point(|extent| extent.end <= stable_end)..];
+    let (id, end) = (log.id(), truncation.tiered_end(manifest.log_start));
     let check = async || -> Result<(), TieringError> {
-        let chunks = pages::chunks(host, log.id(), dropped).await?;
-        let Some(chunk) = chunks.iter().find(|chunk| chunk.start < stable_end && stable_end < chunk.end)
-        else {
-            return Ok(());
-        };
-        let objects = host.remote().objects(log.id())?;
-        let mut damage =
-            objects.verify(chunk, chunk.start..stable_end, async |_| Ok::<_, TieringError>(())).await?;
-        match damage.pop().filter(|_| chunk.start < log.local_start_offset()) {
-            Some(damage) => Err(damage.cause.into()),
-            None => Ok(()),
-        }
+        let chunks = pages::chunks(host, id, extents_from(&manifest.extents, end)).await?;
+        let Some(chunk) = extents_from(&chunks, end).first() else { return Ok(()) };
+        let kept = chunk.start.max(manifest.log_start)..end;
+        find_damage(host, id, chunk, kept).await?.pop().map_or(Ok(()), |damage| Err(damage.cause.into()))
     };
-    check().await.map_err(|error| error.to_string())
+    check().await.map_err(|error| {
+        if let TieringError::Bucket(cause) = &error {
+            scrub::on_read_error(host, id, cause);
+        }
+        error.to_string()
+    })
 }
 
-/// Removes all that follows the truncation's stable end from the catalog's manifest, as the leader of `epoch`.
+async fn find_damage(
+    host: &impl RemoteHost,
+    id: TopicIdPartition,
+    chunk: &Extent,
+    offsets: Range<Offset>,
+) -> Result<Vec<RemoteDamage>, TieringError> {
+    match offsets.is_empty() {
+        true => Ok(Vec::new()),
+        false => host.remote().objects(id)?.verify(chunk, offsets, async |_| Ok(())).await,
+    }
+}
+
+/// Removes all that follows the truncation's tiered end from the catalog's manifest, as the leader of `epoch`.
 /// Returns the manifest, if there is one. Repeating it removes nothing more.
 pub(crate) async fn truncate_manifest<H: RemoteHost>(
     host: &Rc<H>,
@@ -69,32 +79,36 @@ async fn truncate<H: RemoteHost>(
     if truncation.restarts {
         (new.log_start, new.end, new.last_epoch) = (truncation.end, truncation.end, None);
     }
-    let mut end = new.end.min(truncation.stable_end);
+    let mut end = new.end.min(truncation.tiered_end(old.log_start));
     let kept = old.extents.partition_point(|extent| extent.end <= end && !truncation.restarts);
     let dropped = new.extents.split_off(kept);
     let mut shortened = Vec::new();
     for chunk in pages::chunks(&**host, id, &dropped).await? {
-        if !truncation.restarts && chunk.end <= end {
+        let kept = chunk.start.max(old.log_start)..end;
+        let copies = if truncation.restarts || kept.is_empty() {
+            Vec::new()
+        } else if chunk.end <= end {
             shortened.push(chunk);
             continue;
-        }
-        garbage.extend((!chunk.is_lost()).then_some(chunk.object));
-        if truncation.restarts || chunk.start >= end {
-            continue;
-        }
-        // The kept records stay in the bucket even if this log has them: its followers may have evicted theirs.
-        let kept = copy::truncate_chunk(&**host, (id, &old), &FoundChunk::new(chunk, epoch), end).await?;
-        let is_dropped = kept.is_some_and(|kept| kept.is_lost())
-            || log.config().planted.has(PlantedBug::KeptRecordsDroppedFromBucket);
-        if is_dropped && chunk.start >= log.local_start_offset() {
-            // The leader uploads these records again.
+        } else if log.config().planted.has(PlantedBug::KeptRecordsDroppedFromBucket)
+            && chunk.start >= log.local_start_offset()
+        {
             end = chunk.start;
+            Vec::new()
         } else {
-            shortened.extend(kept);
+            // The kept records stay in the bucket even if this log has them: its followers may have evicted theirs.
+            copy_range(&**host, (id, &old), &chunk, kept).await?
+        };
+        // A damaged chunk is deleted through the quarantine.
+        if !chunk.is_lost() && !copies.iter().any(Extent::is_lost) {
+            garbage.push(chunk.object);
         }
+        shortened.extend(copies);
     }
-    if dropped.first().is_some_and(|first| first.is_page) {
-        shortened = pages::write(&**host, id, &old, &shortened).await?;
+    // The catalog accepts placeholders only in pages, and pages precede all chunks.
+    if dropped.first().is_some_and(|first| first.is_page) || shortened.iter().any(Extent::is_lost) {
+        let inline = new.extents.split_off(new.extents.partition_point(|extent| extent.is_page));
+        shortened = pages::write(&**host, id, &old, &[inline, shortened].concat()).await?;
     }
     new.extents.extend(shortened);
     garbage.extend(dropped.iter().filter(|extent| extent.is_page).map(|page| page.object));
@@ -104,4 +118,38 @@ async fn truncate<H: RemoteHost>(
     }
     new.clean_end = new.clean_end.min(end);
     send(Command::Truncate(new, garbage)).await
+}
+
+/// Copies the records of `chunk` in `offsets`. Damaged ranges become placeholders, because the partition is
+/// unavailable, and so cannot be repaired, until it is truncated.
+async fn copy_range(
+    host: &impl RemoteHost,
+    (id, manifest): (TopicIdPartition, &Manifest),
+    chunk: &Extent,
+    offsets: Range<Offset>,
+) -> Result<Vec<Extent>, TieringError> {
+    let lost = |offsets| Extent::lost(manifest.generation, offsets, chunk.created_ms);
+    let copy = async |offsets: Range<Offset>| match offsets.is_empty() {
+        true => Ok(None),
+        false => {
+            let part = FoundChunk::new(Extent { start: offsets.start, ..*chunk }, manifest.leader_epoch);
+            copy::truncate_chunk(host, (id, manifest), &part, offsets.end).await
+        }
+    };
+    match copy(offsets.clone()).await {
+        Ok(Some(copy)) if copy.is_lost() => probe::check_bucket_identity(host).await?,
+        Err(TieringError::Bucket(cause)) => {
+            return follower::confirm_damage(host, id, chunk, &cause).await.map(|()| vec![lost(offsets)]);
+        }
+        copy => return Ok(Vec::from_iter(copy?)),
+    }
+    let (mut extents, mut next) = (Vec::new(), offsets.start);
+    for damage in find_damage(host, id, chunk, offsets.clone()).await? {
+        let damaged = damage.offsets.start.max(next)..damage.offsets.end.min(offsets.end);
+        extents.extend(copy(next..damaged.start).await?);
+        next = damaged.end;
+        extents.push(lost(damaged));
+    }
+    extents.extend(copy(next..offsets.end).await?);
+    Ok(extents)
 }

@@ -93,7 +93,7 @@ fn an_uploaded_transaction_gets_the_outcome_of_the_new_history() {
 }
 
 #[test]
-fn an_uploaded_transaction_is_copied_again_because_its_local_records_may_be_evicted() {
+fn an_uploaded_transaction_is_copied_again_because_a_follower_may_have_evicted_it() {
     let bucket = Bucket::new();
     let east = Site::start(&bucket.settings(&["remote_upload_delay_max_ms=0"]));
     run(&east, "topic create t --config remote.storage.enable=true --config retention.ms=-1");
@@ -148,6 +148,96 @@ fn chunks_are_truncated_and_their_records_do_not_return_after_a_restart() {
     await_tiered(&east, "t");
     assert_eq!(run(&east, "consume t"), numbers(1..=4));
     assert_eq!(saved(&east), ["east 1 3 none", "east 2 4 none"]);
+}
+
+/// Returns an east with one chunk that spans the fork, and the west. Three large records have a block each.
+fn fork_within_a_chunk(bucket: &Bucket, evicts: bool) -> (Site, Site) {
+    let east =
+        Site::start(&bucket.settings(&["remote_upload_delay_max_ms=0", "restore_point_interval_ms=0"]));
+    run(&east, "topic create t --config remote.storage.enable=true --config remote.log.copy.disable=true");
+    for word in ["first", "second", "third"] {
+        brokerctl(&east, "produce t", &format!("{word} {}\n", "v".repeat(300_000)));
+    }
+    // The comparison with the source reads only these.
+    brokerctl(&east, "produce t", &numbers(3..=299));
+    let west = fork(&east, &["t"]);
+    brokerctl(&east, "produce t", "east\n");
+    run(&east, "topic alter t --set remote.log.copy.disable=false");
+    wait_until(|| partition(&east, "t")["tiered_end_offset"] == 301);
+    if evicts {
+        run(&east, "topic alter t --set local.retention.ms=0");
+        await_tiered(&east, "t");
+    }
+    take_over(&east, &west);
+    (east, west)
+}
+
+/// The first word of each large record.
+fn first_words(broker: &RunningBroker) -> Vec<String> {
+    run(broker, "consume t").lines().filter_map(|line| Some(line.split_once(' ')?.0.to_owned())).collect()
+}
+
+/// Starts a failback, and waits until it is blocked in `state`.
+fn fail_back_until(east: &RunningBroker, west: &RunningBroker, state: &str) {
+    run(east, &format!("mirror failback dr --from {} --no-wait", west.kafka));
+    assert_has(&await_problem(east, "diverged"), &["tiered records"]);
+    assert_eq!(describe(east)["topics"][0]["partitions"][0]["state"], state);
+}
+
+#[test]
+fn a_damaged_chunk_is_repaired_from_the_log_before_it_is_truncated() {
+    let bucket = Bucket::new();
+    let (east, west) = fork_within_a_chunk(&bucket, false);
+    corrupt("second", &bucket.chunks_with("second")[0]);
+    run(&east, &format!("mirror failback dr --from {} --wait 45", west.kafka));
+    await_copied(&east, &west, "t");
+    run(&east, "topic alter t --set local.retention.ms=0");
+    await_tiered(&east, "t");
+    assert_eq!(first_words(&east), ["first", "second", "third"]);
+}
+
+#[test]
+fn a_log_stays_readable_while_its_resync_waits_for_a_damaged_chunk() {
+    let bucket = Bucket::new();
+    let (east, west) = fork_within_a_chunk(&bucket, true);
+    let chunk = bucket.chunks_with("second").remove(0);
+    corrupt("second", &chunk);
+    fail_back_until(&east, &west, "resyncing");
+    assert_eq!(run(&east, "consume t --from 300"), "east\n");
+    corrupt("recond", &chunk);
+    await_copied(&east, &west, "t");
+    assert_eq!(first_words(&east), ["first", "second", "third"]);
+    assert_eq!(saved(&east), ["east 300 none"]);
+}
+
+#[test]
+fn damage_during_a_truncation_is_reported_and_the_intact_records_are_kept() {
+    let bucket = Bucket::new();
+    let (east, west) = fork_within_a_chunk(&bucket, true);
+    bucket.without_writes(|| {
+        fail_back_until(&east, &west, "truncating");
+        corrupt("second", &bucket.chunks_with("second")[0]);
+    });
+    let is_reported = |text: String| text.contains("offsets 1 to 1 are missing");
+    wait_until(|| try_brokerctl(&east, "log repair --force", "").is_ok_and(is_reported));
+    assert_eq!(bucket.chunks_with("recond").len(), 1, "the damaged chunk is kept");
+    run(&east, "log repair --force --execute");
+    assert_eq!(first_words(&east), ["first", "third"]);
+    assert_eq!(saved(&east), ["east 300 none"]);
+}
+
+#[test]
+fn records_that_are_damaged_during_a_truncation_are_uploaded_again() {
+    let bucket = Bucket::new();
+    let (east, west) = fork_within_a_chunk(&bucket, false);
+    bucket.without_writes(|| {
+        fail_back_until(&east, &west, "truncating");
+        fs::remove_file(&bucket.chunks_with("second")[0]).expect("removed");
+    });
+    await_copied(&east, &west, "t");
+    run(&east, "topic alter t --set local.retention.ms=0");
+    await_tiered(&east, "t");
+    assert_eq!(first_words(&east), ["first", "second", "third"]);
 }
 
 #[test]

@@ -73,6 +73,16 @@ impl Bucket {
         self.objects("chunks").into_iter().filter(|path| position_of(text, path).is_some()).collect()
     }
 
+    /// Runs `steps` while the bucket serves only reads. It rejects writes if it seems to be unmounted.
+    pub(crate) fn without_writes(&self, steps: impl FnOnce()) {
+        let (nodes, aside) = (self.dir.path().join("nodes"), self.dir.path().join("aside"));
+        fs::rename(&nodes, &aside).unwrap();
+        std::os::unix::fs::symlink("nowhere", &nodes).unwrap();
+        steps();
+        fs::remove_file(&nodes).unwrap();
+        fs::rename(aside, nodes).unwrap();
+    }
+
     /// Waits for a garbage collection pass, by creating a canary chunk and waiting for its deletion.
     fn await_cleanup(&self, broker: &RunningBroker) {
         run(broker, &format!("topic create canary {TIERED}"));

@@ -213,7 +213,7 @@ pub struct Truncation {
     pub end: Offset,
     /// Whether the whole log is discarded, and restarts at `end`.
     pub restarts: bool,
-    /// The first offset of the transactions that are open at `end`, or `end`. No chunk may extend beyond it.
+    /// The first offset of the transactions that are open at `end`, or `end`.
     pub stable_end: Offset,
     /// The epoch of the leader that saved the suffix. Records of later epochs are never removed.
     pub leader_epoch: LeaderEpoch,
@@ -235,6 +235,12 @@ impl Truncation {
             replaced_from: None,
             removed_ms: None,
         }
+    }
+
+    /// The offset beyond which the manifest may not extend, because a chunk stores the outcomes of its transactions.
+    /// Deleted records need no chunk. A DeleteRecords request that was in flight may move `log_start` after the plan.
+    pub fn tiered_end(&self, log_start: Offset) -> Offset {
+        log_start.min(self.end).max(self.stable_end)
     }
 }
 
@@ -295,5 +301,17 @@ impl MirrorPartition {
     /// The source epoch of the copied record at `offset`, if it is still known.
     pub fn source_epoch_at(&self, offset: Offset) -> Option<LeaderEpoch> {
         self.source_epochs.iter().rev().find(|entry| entry.start <= offset).map(|entry| entry.epoch)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_truncation_does_not_return_to_an_open_transaction_whose_records_are_deleted() {
+        let truncation = Truncation { stable_end: Offset(1), ..Truncation::at(Offset(5), LeaderEpoch(0)) };
+        let ends = [0, 1, 3, 5, 10].map(|log_start| truncation.tiered_end(Offset(log_start)).0);
+        assert_eq!(ends, [1, 1, 3, 5, 5]);
     }
 }

@@ -215,6 +215,12 @@ impl<H: MirrorHost> Attempt<H> {
                 LeaderEvent::Saved(plan.truncation)
             }
         };
+        // The partition is readable while it waits here, but not once it is truncating.
+        if let LeaderEvent::Saved(truncation @ Truncation { restarts: false, .. }) = &event {
+            check_manifest_truncation(&*self.host, &self.log, truncation).await.map_err(|error| {
+                ResyncError::Blocked(format!("cannot read the tiered records that it must keep: {error}"))
+            })?;
+        }
         if version() != planned {
             return Err(ResyncError::Outdated);
         }
@@ -230,10 +236,6 @@ impl<H: MirrorHost> Attempt<H> {
             let (host, id, end) = (Rc::clone(&self.host), self.log.id(), truncation.end);
             self.uncanceled(async move { Ok(host.store().check_truncation(&id, end).await?) }).await?;
         }
-        // The partition is readable while it waits here, but not once it is truncating.
-        check_manifest_truncation(&*self.host, &self.log, truncation.stable_end).await.map_err(|error| {
-            ResyncError::Blocked(format!("cannot read the tiered records that it must keep: {error}"))
-        })?;
         // The followers of a compacted log may discard all of theirs, and copy this one again.
         let has_followers = self.log.config().cleanup_compact && self.log.is_replicated();
         let mut next = has_followers.then_some(storage::Offset::ZERO);
