@@ -66,9 +66,9 @@ fn abort_transaction(cluster: &mut Cluster) {
     replicas::append(host, &hosted, &marker, &validated, context, true).unwrap();
 }
 
-/// The last kept segment has lost its transaction index, and a rebuild needs all earlier records.
-#[test]
-fn a_truncation_does_not_wait_for_records_that_the_leader_has_deleted() {
+/// Returns a cluster in which node 0 cannot truncate, and the leader. The last kept segment has lost its
+/// transaction index, and a rebuild needs all earlier records.
+fn block_truncation() -> (Cluster, usize) {
     let mut cluster = Cluster::new(1, "1");
     (0..COMMON_END - 2).for_each(|_| append(&mut cluster, 0));
     abort_transaction(&mut cluster);
@@ -88,10 +88,53 @@ fn a_truncation_does_not_wait_for_records_that_the_leader_has_deleted() {
     cluster.start(0);
     repair(&mut cluster);
     assert_eq!(offsets(&cluster), 20..DIVERGENT_END);
-    delete_records(&mut cluster, leader, COMMON_END);
+    (cluster, leader)
+}
+
+/// Lets node 0 learn that the leader has deleted the records that the truncation needs.
+fn delete_needed_records(cluster: &mut Cluster, leader: usize) {
+    delete_records(cluster, leader, COMMON_END);
     cluster.open_link(BrokerId(leader as i32), BrokerId(0));
     cluster.settle();
+}
+
+#[test]
+fn a_truncation_does_not_wait_for_records_that_the_leader_has_deleted() {
+    let (mut cluster, leader) = block_truncation();
+    delete_needed_records(&mut cluster, leader);
     repair(&mut cluster);
     assert_eq!(offsets(&cluster), COMMON_END..COMMON_END + 2);
     assert_eq!(cluster.content(0, 0), cluster.content(leader, 0));
+}
+
+/// Fills node 0's disk, and then its journal with the log start offsets of another partition.
+fn fill_journal(cluster: &mut Cluster) {
+    const RECORDS: i64 = 200;
+    cluster.nodes[0].disk.fill_up_for_writes("log");
+    let (id, leader) = (cluster.id(1), cluster.leader(1).unwrap());
+    (0..RECORDS).for_each(|_| cluster.append(leader, 1, &batch(-1, -1, 10)).map(drop).unwrap());
+    cluster.settle();
+    let process = cluster.nodes[0].process.as_mut().unwrap();
+    let log = process.host.store.partition(&id).unwrap();
+    let is_rejected = |start| {
+        process.pool.run_until_stalled();
+        log.advance_log_start(Offset(start)).is_err()
+    };
+    assert!((1..RECORDS).any(is_rejected), "{:?}", log.offsets());
+}
+
+#[test]
+fn a_truncation_waits_while_the_journal_has_no_room_for_the_leaders_log_start() {
+    let (mut cluster, leader) = block_truncation();
+    fill_journal(&mut cluster);
+    delete_needed_records(&mut cluster, leader);
+    assert_eq!(offsets(&cluster), 20..DIVERGENT_END);
+
+    cluster.nodes[0].disk.clear_disk_full();
+    let Process { pool, host } = cluster.nodes[0].process.as_mut().unwrap();
+    pool.run_until(host.store.flush()).unwrap();
+    pool.run_until(host.store.tick(host.now_ms(), storage::ValidatedWallClockMs(NOW_MS))).unwrap();
+    cluster.settle();
+    repair(&mut cluster);
+    assert_eq!(offsets(&cluster), COMMON_END..COMMON_END + 2);
 }
