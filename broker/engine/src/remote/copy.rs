@@ -10,12 +10,24 @@ use super::object_writer::ObjectWriter;
 use super::state::{TieringError, new_nonce};
 
 /// Uploads the intact batches of `chunk` below `end` as a new object, named for the manifest's current
-/// writer. Returns the copy, unless it is empty, and the damage found.
+/// writer. Returns the copy, unless it is empty.
 pub(super) async fn upload_intact_part(
+    host: &impl RemoteHost,
+    log: (TopicIdPartition, &Manifest),
+    chunk: &Extent,
+    end: Offset,
+) -> Result<Option<Extent>, TieringError> {
+    Ok(upload_part(host, log, chunk, end, true).await?.0)
+}
+
+/// Returns the copy and the damage found. A copy that skips damage is stored only with `accepts_loss`, because a
+/// rebuild would take it for complete.
+async fn upload_part(
     host: &impl RemoteHost,
     (id, manifest): (TopicIdPartition, &Manifest),
     chunk: &Extent,
     end: Offset,
+    accepts_loss: bool,
 ) -> Result<(Option<Extent>, Vec<RemoteDamage>), TieringError> {
     let (objects, object) = (host.remote().objects(id)?, manifest.object(new_nonce(host)));
     let mut copy =
@@ -32,7 +44,7 @@ pub(super) async fn upload_intact_part(
         Ok(())
     };
     let damage = objects.verify(chunk, chunk.start..end, write).await?;
-    if copy.extent().bytes == 0 {
+    if copy.extent().bytes == 0 || !accepts_loss && !damage.is_empty() {
         return Ok((None, damage));
     }
     let (extent, footer) = objects.finish_copy(chunk, copy).await?;
@@ -52,7 +64,7 @@ pub(super) async fn truncate_chunk(
     if !found.needs_truncation && found.extent.end <= end {
         return Ok(Some(found.extent));
     }
-    let (copy, damage) = upload_intact_part(host, (id, manifest), &found.extent, end).await?;
+    let (copy, damage) = upload_part(host, (id, manifest), &found.extent, end, false).await?;
     let offsets = found.extent.start..end.min(found.extent.end);
     Ok(if damage.is_empty() {
         copy

@@ -147,8 +147,7 @@ impl<'a, H: RemoteHost> ManifestEdit<'a, H> {
         if next > old.start && !self.inventory.damage.iter().any(covers_whole_chunk) {
             new.extend(
                 copy::upload_intact_part(&**self.host, (self.writer.log.id(), self.manifest), old, next)
-                    .await?
-                    .0,
+                    .await?,
             );
         }
         while next < old.end {
