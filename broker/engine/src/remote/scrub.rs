@@ -340,9 +340,13 @@ pub async fn verify_from<H: RemoteHost>(
     log: &PartitionLog<H::Disk>,
     from: Offset,
 ) -> Result<(Option<Offset>, bool), BackupError> {
-    let Some(writer) = log.config().tiering.and_then(|_| ManifestWriter::for_log(&**host, log)) else {
+    if log.config().tiering.is_none() {
         return Ok((None, false));
-    };
+    }
+    let writer = ManifestWriter::for_log(&**host, log).ok_or_else(|| {
+        let text = "Its chunks were not read, because its leader is changing, or truncating or restoring it.";
+        BackupError(protocol::ErrorCode::NOT_LEADER_OR_FOLLOWER, text.to_owned())
+    })?;
     let manifest = writer.opened(host).await?;
     let from = from.max(manifest.log_start);
     let Some(extent) = manifest.extents.iter().find(|extent| extent.end > from) else {

@@ -48,7 +48,8 @@ async fn verify(
             .verify_segment(from, async |_| ())
             .await
             .map_err(|error| (error.code(), error.to_string()))?;
-        let has_chunks = log.leadership_epoch().is_some() && log.config().tiering.is_some();
+        let is_leader = shard.partition_state(&id).is_some_and(|state| state.leader == shard.broker_id());
+        let has_chunks = is_leader && log.config().tiering.is_some();
         (next.map_or(if has_chunks { CHUNK_OFFSET_BASE } else { -1 }, |next| next.0), false)
     };
     Ok(VerifyLogResponse {
