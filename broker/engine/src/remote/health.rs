@@ -6,6 +6,7 @@ use std::rc::Rc;
 use coord::metadata::MetadataImage;
 use storage::MonotonicMs;
 use storage::data_dir::FormatVersion;
+use storage::remote::RemoteError;
 
 use super::state::partition_name;
 use super::{RemoteHost, RemoteState};
@@ -55,8 +56,12 @@ impl<H: Host> RemoteState<H> {
             let damage = writer.damage_state.damage.borrow();
             let Some(first) = damage.first() else { return writer.damage_state.failure.borrow().clone() };
             let name = partition_name(&writer.log);
+            let remedy = match first.cause {
+                RemoteError::Lost(..) => "see 'brokerctl log rebuild', or else 'brokerctl log repair'",
+                _ => "put the object back, or see 'brokerctl log repair'",
+            };
             Some(format!(
-                "offsets {} to {} of {name} cannot be read: {}; put the object back, or see 'brokerctl log repair'",
+                "offsets {} to {} of {name} cannot be read: {}; {remedy}",
                 first.offsets.start,
                 first.offsets.end.0 - 1,
                 first.cause

@@ -7,13 +7,13 @@ use std::rc::Rc;
 use coord::metadata::mirror::Truncation;
 use coord::planted::PlantedBug;
 use coord::remote::Command;
-use storage::remote::{Extent, FoundChunk, Manifest, RemoteDamage, extents_from};
+use storage::remote::{Extent, FoundChunk, Inventory, Manifest, RemoteDamage, extents_from};
 use storage::{LeaderEpoch, Offset, PartitionLog, TopicIdPartition};
 
 use super::state::TieringError;
-use super::{RemoteHost, catalog, copy, follower, pages, probe, scrub};
+use super::{RemoteHost, catalog, copy, pages, probe, scrub};
 
-/// Reads the records that [`truncate_manifest`] would copy. Fails if the bucket is unavailable, or if they are
+/// Reads what [`truncate_manifest`] would. Fails if the bucket is unavailable, or if records that it must copy are
 /// damaged. That starts their repair.
 pub(crate) async fn check_manifest_truncation<H: RemoteHost>(
     host: &H,
@@ -21,10 +21,10 @@ pub(crate) async fn check_manifest_truncation<H: RemoteHost>(
     truncation: &Truncation,
 ) -> Result<(), String> {
     let Some(manifest) = log.manifest() else { return Ok(()) };
-    let (id, end) = (log.id(), truncation.tiered_end(manifest.log_start));
+    let (id, end) = (log.id(), kept_end(&manifest, truncation));
     let check = async || -> Result<(), TieringError> {
-        let chunks = pages::chunks(host, id, extents_from(&manifest.extents, end)).await?;
-        let Some(chunk) = extents_from(&chunks, end).first() else { return Ok(()) };
+        let dropped = inventory_from(host, (id, &manifest), end).await?.chunks;
+        let Some(chunk) = extents_from(&dropped, end).first() else { return Ok(()) };
         let kept = chunk.start.max(manifest.log_start)..end;
         find_damage(host, id, chunk, kept).await?.pop().map_or(Ok(()), |damage| Err(damage.cause.into()))
     };
@@ -34,6 +34,31 @@ pub(crate) async fn check_manifest_truncation<H: RemoteHost>(
         }
         error.to_string()
     })
+}
+
+/// The offset below which the manifest's records stay.
+fn kept_end(manifest: &Manifest, truncation: &Truncation) -> Offset {
+    match truncation.restarts {
+        true => Offset::ZERO,
+        false => manifest.end.min(truncation.tiered_end(manifest.log_start)),
+    }
+}
+
+/// The chunks of the extents that end after `end`. A damaged page is listed in place of its chunks.
+async fn inventory_from(
+    host: &impl RemoteHost,
+    (id, manifest): (TopicIdPartition, &Manifest),
+    end: Offset,
+) -> Result<Inventory, TieringError> {
+    let extents = extents_from(&manifest.extents, end).to_vec();
+    if extents.is_empty() {
+        return Ok(Inventory::default());
+    }
+    let inventory = host.remote().objects(id)?.inventory(&Manifest { extents, ..manifest.clone() }).await?;
+    if !inventory.damage.is_empty() {
+        probe::check_bucket_identity(host).await?;
+    }
+    Ok(inventory)
 }
 
 async fn find_damage(
@@ -75,21 +100,26 @@ async fn truncate<H: RemoteHost>(
     // Records of a later epoch were uploaded after the truncation.
     let old =
         old.filter(|old| old.last_epoch <= Some(truncation.leader_epoch)).ok_or(TieringError::Outdated)?;
-    let (mut new, mut garbage) = (old.after_truncation(), Vec::new());
-    if truncation.restarts {
-        (new.log_start, new.end, new.last_epoch) = (truncation.end, truncation.end, None);
-    }
-    let mut end = new.end.min(truncation.tiered_end(old.log_start));
-    let kept = old.extents.partition_point(|extent| extent.end <= end && !truncation.restarts);
-    let dropped = new.extents.split_off(kept);
+    let (mut new, mut end) = (old.after_truncation(), kept_end(&old, &truncation));
+    let dropped = new.extents.split_off(old.extents.partition_point(|extent| extent.end <= end));
+    let Inventory { chunks, damage, .. } = inventory_from(&**host, (id, &old), end).await?;
+    // Damaged objects, and the chunks of a damaged page, are deleted through the quarantine.
+    let is_damaged = |extent: &Extent| damage.iter().any(|damage| damage.extent == *extent);
+    let mut garbage: Vec<_> = dropped
+        .iter()
+        .filter(|extent| extent.is_page && !is_damaged(extent))
+        .map(|page| page.object)
+        .collect();
     let mut shortened = Vec::new();
-    for chunk in pages::chunks(&**host, id, &dropped).await? {
+    for chunk in chunks {
         let kept = chunk.start.max(old.log_start)..end;
-        let copies = if truncation.restarts || kept.is_empty() {
+        let copies = if kept.is_empty() {
             Vec::new()
         } else if chunk.end <= end {
             shortened.push(chunk);
             continue;
+        } else if is_damaged(&chunk) {
+            vec![Extent::lost(old.generation, kept, chunk.created_ms)]
         } else if log.config().planted.has(PlantedBug::KeptRecordsDroppedFromBucket)
             && chunk.start >= log.local_start_offset()
         {
@@ -99,8 +129,7 @@ async fn truncate<H: RemoteHost>(
             // The kept records stay in the bucket even if this log has them: its followers may have evicted theirs.
             copy_range(&**host, (id, &old), &chunk, kept).await?
         };
-        // A damaged chunk is deleted through the quarantine.
-        if !chunk.is_lost() && !copies.iter().any(Extent::is_lost) {
+        if !chunk.is_page && !chunk.is_lost() && !is_damaged(&chunk) && !copies.iter().any(Extent::is_lost) {
             garbage.push(chunk.object);
         }
         shortened.extend(copies);
@@ -111,12 +140,13 @@ async fn truncate<H: RemoteHost>(
         shortened = pages::write(&**host, id, &old, &[inline, shortened].concat()).await?;
     }
     new.extents.extend(shortened);
-    garbage.extend(dropped.iter().filter(|extent| extent.is_page).map(|page| page.object));
-    if end < new.end {
+    if truncation.restarts {
+        (new.log_start, new.end, new.last_epoch) = (truncation.end, truncation.end, None);
+    } else if end < new.end {
         (new.end, new.log_start) = (end, new.log_start.min(end));
         new.last_epoch = (end > new.log_start).then(|| log.epoch_of_record(Offset(end.0 - 1))).flatten();
     }
-    new.clean_end = new.clean_end.min(end);
+    new.clean_end = new.clean_end.min(new.end);
     send(Command::Truncate(new, garbage)).await
 }
 
@@ -136,12 +166,9 @@ async fn copy_range(
             copy::truncate_chunk(host, (id, manifest), &part, offsets.end).await
         }
     };
-    match copy(offsets.clone()).await {
-        Ok(Some(copy)) if copy.is_lost() => probe::check_bucket_identity(host).await?,
-        Err(TieringError::Bucket(cause)) => {
-            return follower::confirm_damage(host, id, chunk, &cause).await.map(|()| vec![lost(offsets)]);
-        }
-        copy => return Ok(Vec::from_iter(copy?)),
+    let whole = copy(offsets.clone()).await?;
+    if !whole.is_some_and(|whole| whole.is_lost()) {
+        return Ok(Vec::from_iter(whole));
     }
     let (mut extents, mut next) = (Vec::new(), offsets.start);
     for damage in find_damage(host, id, chunk, offsets.clone()).await? {

@@ -214,16 +214,57 @@ fn a_log_stays_readable_while_its_resync_waits_for_a_damaged_chunk() {
 fn damage_during_a_truncation_is_reported_and_the_intact_records_are_kept() {
     let bucket = Bucket::new();
     let (east, west) = fork_within_a_chunk(&bucket, true);
+    let chunk = bucket.chunks_with("second").remove(0);
     bucket.without_writes(|| {
         fail_back_until(&east, &west, "truncating");
-        corrupt("second", &bucket.chunks_with("second")[0]);
+        assert_has(&error_of(&east, "log verify t"), &["not verified"]);
+        corrupt("second", &chunk);
     });
-    let is_reported = |text: String| text.contains("offsets 1 to 1 are missing");
-    wait_until(|| try_brokerctl(&east, "log repair --force", "").is_ok_and(is_reported));
-    assert_eq!(bucket.chunks_with("recond").len(), 1, "the damaged chunk is kept");
-    run(&east, "log repair --force --execute");
-    assert_eq!(first_words(&east), ["first", "third"]);
+    await_missing(&east, "offsets 1 to 1 of t-0");
+    assert_eq!(run(&east, "consume t --from 2 --format %o,"), numbers(2..=299).replace('\n', ","));
+    assert_has(&rebuild(&east, &chunk).expect_err("the chunk is damaged").1, &["still missing"]);
+
+    corrupt("recond", &chunk);
+    rebuild(&east, &chunk).expect("rebuilt");
+    assert_eq!(first_words(&east), ["first", "second", "third"]);
     assert_eq!(saved(&east), ["east 300 none"]);
+}
+
+fn await_missing(broker: &RunningBroker, offsets: &str) {
+    let is_reported = |(_, text): (_, String)| text.contains(offsets) && text.contains("log rebuild");
+    wait_until(|| try_brokerctl(broker, "cluster --check", "").is_err_and(is_reported));
+}
+
+/// Fills the missing offsets of `t` from the generation of `object`.
+fn rebuild(broker: &RunningBroker, object: &Path) -> Result<String, (u8, String)> {
+    let generation = object.parent().and_then(Path::file_name).expect("a directory").display();
+    try_brokerctl(broker, &format!("log rebuild t --generation {generation} --execute"), "")
+}
+
+#[test]
+fn a_damaged_page_does_not_block_a_truncation() {
+    let bucket = Bucket::new();
+    let east =
+        Site::start(&bucket.settings(&["restore_point_interval_ms=0", "remote_quarantine_ms=3600000"]));
+    run(&east, "topic create t --config remote.storage.enable=true --config local.retention.ms=0");
+    let tier = |records| {
+        brokerctl(&east, "produce t", records);
+        await_tiered(&east, "t");
+    };
+    tier("common\n");
+    let west = fork(&east, &["t"]);
+    while bucket.chunks_with("PAGE").is_empty() {
+        tier("east\n");
+    }
+    take_over(&east, &west);
+    let page = bucket.chunks_with("PAGE").remove(0);
+    bucket.without_writes(|| {
+        fail_back_until(&east, &west, "truncating");
+        fs::remove_file(&page).expect("removed");
+    });
+    await_missing(&east, "offsets 0 to 0 of t-0");
+    rebuild(&east, &page).expect("rebuilt");
+    assert_eq!(run(&east, "consume t"), "common\n");
 }
 
 #[test]

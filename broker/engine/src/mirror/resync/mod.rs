@@ -216,10 +216,10 @@ impl<H: MirrorHost> Attempt<H> {
             }
         };
         // The partition is readable while it waits here, but not once it is truncating.
-        if let LeaderEvent::Saved(truncation @ Truncation { restarts: false, .. }) = &event {
-            check_manifest_truncation(&*self.host, &self.log, truncation).await.map_err(|error| {
-                ResyncError::Blocked(format!("cannot read the tiered records that it must keep: {error}"))
-            })?;
+        if let LeaderEvent::Saved(truncation) = &event {
+            check_manifest_truncation(&*self.host, &self.log, truncation)
+                .await
+                .map_err(|error| ResyncError::Blocked(format!("cannot read its tiered records: {error}")))?;
         }
         if version() != planned {
             return Err(ResyncError::Outdated);
