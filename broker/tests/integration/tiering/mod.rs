@@ -9,7 +9,9 @@ mod retention;
 mod topics;
 mod users;
 
+use std::ffi::CString;
 use std::fs;
+use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
@@ -75,12 +77,12 @@ impl Bucket {
 
     /// Runs `steps` while the bucket serves only reads. It rejects writes if it seems to be unmounted.
     pub(crate) fn without_writes(&self, steps: impl FnOnce()) {
-        let (nodes, aside) = (self.dir.path().join("nodes"), self.dir.path().join("aside"));
-        fs::rename(&nodes, &aside).unwrap();
-        std::os::unix::fs::symlink("nowhere", &nodes).unwrap();
+        let link = self.dir.path().join("dangling");
+        std::os::unix::fs::symlink("nowhere", &link).unwrap();
+        exchange(&self.dir.path().join("nodes"), &link);
         steps();
-        fs::remove_file(&nodes).unwrap();
-        fs::rename(aside, nodes).unwrap();
+        exchange(&self.dir.path().join("nodes"), &link);
+        fs::remove_file(link).unwrap();
     }
 
     /// Waits for a garbage collection pass, by creating a canary chunk and waiting for its deletion.
@@ -99,6 +101,15 @@ impl Bucket {
         )
         .map_err(|(_, error)| error)
     }
+}
+
+/// Swaps two paths atomically. A broker would create a directory that is absent for a moment.
+fn exchange(first: &Path, second: &Path) {
+    let [first, second] = [first, second].map(|path| CString::new(path.as_os_str().as_bytes()).unwrap());
+    let (cwd, flags) = (libc::AT_FDCWD, libc::RENAME_EXCHANGE);
+    // SAFETY: both pointers are NUL-terminated strings that outlive the call.
+    let result = unsafe { libc::renameat2(cwd, first.as_ptr(), cwd, second.as_ptr(), flags) };
+    assert_eq!(result, 0, "{}", std::io::Error::last_os_error());
 }
 
 fn files_in(directory: &Path) -> Vec<PathBuf> {
