@@ -47,6 +47,16 @@ fn records_that_a_drill_has_deleted_are_copied_again_before_a_promotion() {
 }
 
 #[test]
+fn a_resync_finds_a_trimmed_copy_before_it_is_reported() {
+    let (_east, west) = mirrored_pair();
+    run(&west, "mirror failover dr --keep-source --wait 45");
+    run(&west, "records delete t --before 2 --execute");
+    run(&west, "mirror failback dr --wait 45");
+    run(&west, "mirror resync dr --wait 45");
+    await_records(&west, &numbers(1..=3));
+}
+
+#[test]
 fn a_resync_does_not_report_the_deletions_of_the_source_as_trimmed() {
     let (mut east, west) = Site::pair();
     for topic in ["t", "expired"] {

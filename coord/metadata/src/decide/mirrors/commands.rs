@@ -367,11 +367,17 @@ impl Edit<'_> {
                 }
             }
         }
-        let has_trimmed = mirror.problems.iter().any(|problem| problem.kind == ProblemKind::Trimmed);
+        let is_selected = |id| ids.is_empty() || ids.contains(&id);
+        let has_diverged = mirror.partitions().any(|(id, partition)| {
+            is_selected(id.topic_id) && matches!(partition.state, PartitionState::Diverged(_))
+        });
+        // A trimmed copy is reported only after some seconds.
+        let checks_trimmed =
+            !has_diverged || mirror.problems.iter().any(|problem| problem.kind == ProblemKind::Trimmed);
         let count = self.set_states(&|id, topic, index| match &topic.partitions[index].state {
-            _ if !ids.is_empty() && !ids.contains(&id) => None,
+            _ if !is_selected(id) => None,
             // Only its leader knows whether it is one of them.
-            PartitionState::Copying if has_trimmed && topic.partitions[index].may_lack_records() => {
+            PartitionState::Copying if checks_trimmed && topic.partitions[index].may_lack_records() => {
                 Some(PartitionState::Resyncing(Resync::ToSource(None)))
             }
             PartitionState::Diverged(reason) => {
@@ -387,7 +393,7 @@ impl Edit<'_> {
         self.warn_of_taken_names(mirror.topics.keys().copied().collect());
         let count = pluralize(count, "partition");
         self.effect(format!("In {count}, records that the source lacks move to TOPIC.diverged."));
-        if has_trimmed {
+        if checks_trimmed {
             self.effect("A trimmed partition moves there whole, and is copied again.");
         }
         if mirror.cut.is_some() {
