@@ -54,7 +54,10 @@ async fn inventory_from(
     if extents.is_empty() {
         return Ok(Inventory::default());
     }
-    let inventory = host.remote().objects(id)?.inventory(&Manifest { extents, ..manifest.clone() }).await?;
+    let _permit = host.remote().recovery_permits.acquire().await;
+    let mut inventory =
+        host.remote().objects(id)?.inventory(&Manifest { extents, ..manifest.clone() }).await?;
+    inventory.unlisted.clear();
     if !inventory.damage.is_empty() {
         probe::check_bucket_identity(host).await?;
     }
