@@ -192,18 +192,23 @@ impl Manifest {
             leader_epoch,
             writer,
             revision: revision + 1,
-            ..self.descendant(self.truncated_generation())
+            ..self.descendant(Self::truncated_generation(self.generation))
         }
     }
 
     /// Whether this manifest results from a truncation of `other`.
     pub fn is_truncation_of(&self, other: &Manifest) -> bool {
-        self.generations().contains(&other.truncated_generation())
+        self.has_truncated(other.generation)
+    }
+
+    /// Whether this manifest results from a truncation of `generation`.
+    pub fn has_truncated(&self, generation: u64) -> bool {
+        self.generations().contains(&Self::truncated_generation(generation))
     }
 
     /// Keeps the tag of the tiering epoch.
-    fn truncated_generation(&self) -> u64 {
-        self.generation >> 32 << 32 | u64::from((self.generation as u32).wrapping_add(1))
+    fn truncated_generation(generation: u64) -> u64 {
+        generation >> 32 << 32 | u64::from((generation as u32).wrapping_add(1))
     }
 
     /// Adds `generations` to the ancestors, so that the manifest may list their objects.

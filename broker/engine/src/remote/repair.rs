@@ -96,8 +96,23 @@ impl<'a, H: RemoteHost> ManifestEdit<'a, H> {
         let mut stored = objects.list(generations).await?;
         self.inventory.chunks.iter().for_each(|chunk| _ = stored.remove(&chunk.object));
         let mut found = objects.identify(&stored, self.host.wall_clock_ms().0).await?.chunks;
-        found.retain(|chunk| chunk.last_epoch <= self.writer.epoch);
+        let holes = self.holes();
+        found.retain(|chunk| {
+            let removed = self.removed_offsets(chunk);
+            chunk.last_epoch <= self.writer.epoch
+                && holes.iter().all(|(hole, _)| hole.end.min(removed.end) <= hole.start.max(removed.start))
+        });
         Ok(found)
+    }
+
+    /// Returns the offsets of a chunk whose records a mirror's resync has removed. Their replacements have a
+    /// later epoch.
+    fn removed_offsets(&self, chunk: &FoundChunk) -> Range<Offset> {
+        let Extent { object, start, end, .. } = chunk.extent;
+        let mut epochs = self.writer.log.leader_epochs().into_iter();
+        let replaced = epochs.find(|entry| entry.epoch > chunk.last_epoch);
+        let replaced = replaced.filter(|_| self.manifest.has_truncated(object.generation));
+        replaced.map_or(end, |entry| entry.start_offset.max(start))..end
     }
 
     /// Returns entries that cover `hole`, trying `generations` in order. The last entry may extend past the

@@ -59,7 +59,7 @@ fn a_cluster_that_has_taken_over_points_to_the_source_for_the_records_that_it_gi
 }
 
 #[test]
-fn a_copy_that_is_rebuilt_from_the_chunks_of_a_drill_is_copied_again() {
+fn a_copy_is_not_rebuilt_from_the_chunks_of_a_drill() {
     let bucket = Bucket::new();
     let settings = bucket.settings(&["remote_upload_delay_max_ms=0", "remote_delete_delay_ms=3600000"]);
     let (source, target) = (Site::start(&[]), Site::start(&settings));
@@ -81,8 +81,9 @@ fn a_copy_that_is_rebuilt_from_the_chunks_of_a_drill_is_copied_again() {
     bucket.chunks_with("genuine").iter().for_each(|chunk| fs::remove_file(chunk).expect("removed"));
     error_of(&target, "log verify t");
 
-    run(&target, &format!("log rebuild t --generation {generation} --execute"));
-    assert_has(&await_unhealthy(&target, "trimmed"), &["rebuild", "'brokerctl mirror resync dr'"]);
+    let rebuild = format!("log rebuild t --generation {generation} --execute");
+    assert_has(&error_of(&target, &rebuild), &["still missing"]);
+    run(&target, "log repair t --execute");
     run(&target, "mirror resync dr --wait 45");
     wait_until(|| try_brokerctl(&target, "consume t", "").is_ok_and(|text| text == "common\ngenuine\n"));
 }

@@ -226,6 +226,7 @@ fn damage_during_a_truncation_is_reported_and_the_intact_records_are_kept() {
 
     corrupt("recond", &chunk);
     rebuild(&east, &chunk).expect("rebuilt");
+    assert_has(&await_problem(&east, "trimmed"), &["rebuild", "'brokerctl mirror resync dr'"]);
     assert_eq!(first_words(&east), ["first", "second", "third"]);
     assert_eq!(saved(&east), ["east 300 none"]);
 }

@@ -248,7 +248,7 @@ pub(crate) fn repair(args: &RepairArgs, global: &GlobalArgs, out: &mut dyn Write
             "a corrupt segment is not salvaged yet; see the broker's log, and try again".to_owned(),
         )),
         count => Err(CtlError::Rejected(format!(
-            "{} cannot be given up; start any broker that is down and try again, or add --force if it is gone for good",
+            "{} cannot be given up; follow the advice above or start any broker that is down, and add --force only if the other copies are gone for good",
             count_text(count, "offset range")
         ))),
     }
