@@ -599,6 +599,38 @@ fn a_stale_compacted_log_is_aligned_with_a_shorter_leader_and_keeps_its_own_end(
     assert_eq!((log.is_damaged(), unreadable_offsets(&mut run, &log, &all)), (false, vec![0, 1, 2, 3]));
 }
 
+/// A leader whose response arrives after the log no longer needs a resync, as after a truncation.
+struct SlowLeader<'a> {
+    peer: Peer,
+    store: &'a storage::ShardStore<SimDisk>,
+    log: &'a PartitionLog<SimDisk>,
+}
+
+impl RecordSource for SlowLeader<'_> {
+    async fn fetch(&self, offsets: Range<Offset>) -> RepairFetch {
+        self.peer.fetch(offsets).await
+    }
+
+    async fn fetch_from_leader(&self, offsets: Range<Offset>) -> Option<RepairFetch> {
+        self.store.clear_resync(self.log).await.unwrap();
+        self.peer.fetch_from_leader(offsets).await
+    }
+}
+
+#[test]
+fn a_resync_that_has_become_obsolete_rewrites_nothing() {
+    let (disk, peer) = stopped_store();
+    let config = storage::LogConfig { cleanup_compact: true, ..small_log_config() };
+    let high_watermark_mode = storage::store::HighWatermarkMode::Replicated;
+    let spec = PartitionSpec { high_watermark_mode, ..spec(0, &Rc::new(config)) };
+    let mut run = Run::open(&disk, small_store_config(0, 1), vec![spec.clone()]).unwrap();
+    let log = run.log(&spec);
+    run.pool.run_until(run.store.mark_stale(&log)).unwrap();
+    assert!(log.damage().needs_resync);
+    run.pool.run_until(run.store.repair(&log, &SlowLeader { peer, store: &run.store, log: &log })).unwrap();
+    assert_eq!((log.is_damaged(), run.store.stats().repaired_segments), (false, 0));
+}
+
 #[test]
 fn a_deleted_key_restored_by_a_less_compacted_leader_is_removed_with_its_tombstone() {
     let high_watermark_mode = storage::store::HighWatermarkMode::Replicated;

@@ -165,6 +165,14 @@ impl<D: Disk> ShardStore<D> {
         let path = log.segment_file(base_offset, &format!("log.repair{DELETED_FILE_SUFFIX}"));
         let (mut rewrite, segment, offsets, truncations_and_repairs) = {
             let _lock = self.shared.lock_maintenance().await;
+            // A truncation may have replaced the segment while a source was queried.
+            let is_needed = match from_leader {
+                true => base_offset < log.state.borrow().damage.resync_below,
+                false => log.next_damaged(base_offset).is_some_and(|(it, _)| it.base_offset == base_offset),
+            };
+            if !is_needed {
+                return Ok(false);
+            }
             log.prepare_for_rewrite(base_offset).await?;
             let (found, truncations_and_repairs, interval) = {
                 let state = log.state.borrow();
