@@ -114,12 +114,6 @@ impl World {
             if node.is_wiped || node.has_unreported_damage {
                 continue;
             }
-            // After an unclean election, the history is the leader's log, whose end may not be synced yet.
-            if history.is_rewound_in(partition.leader_epoch)
-                && node.machine.model(id).is_some_and(|log| log.durable.end() < log.appended.end())
-            {
-                continue;
-            }
             let Some(durable) = node.machine.durable(id) else {
                 if history.end() > Offset::ZERO {
                     return Some((candidate, "the whole log".to_owned()));

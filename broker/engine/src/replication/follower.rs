@@ -4,7 +4,7 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use coord::replica::{AppendOutcome, BatchSpan, Effect, Role};
+use coord::replica::{AppendOutcome, BatchSpan, Effect, PartitionState, Role};
 use futures::channel::oneshot;
 use protocol::records::{self, CheckedBatch};
 use protocol::wire::Few;
@@ -77,7 +77,7 @@ async fn drain_work<H: Host>(host: &Rc<H>, hosted: &Rc<HostedReplica<H::Disk>>) 
             None => break,
             Some(Work::State(state)) => {
                 former_log::reconcile(host, hosted, &state).await;
-                if !is_current(host, hosted) {
+                if !sync_if_elected_uncleanly(host, hosted, &state).await || !is_current(host, hosted) {
                     continue;
                 }
                 let previous_epoch = hosted.leader_epoch();
@@ -101,6 +101,21 @@ async fn drain_work<H: Host>(host: &Rc<H>, hosted: &Rc<HostedReplica<H::Disk>>) 
     hosted.is_busy.set(false);
     on_work_drained(host, hosted.id);
     send_replies(host);
+}
+
+/// Syncs the log of an unclean leader before it leads. Outside the ISR, its high watermark may have passed its
+/// durable end. Returns false if the journal has failed.
+async fn sync_if_elected_uncleanly<H: Host>(
+    host: &Rc<H>,
+    hosted: &HostedReplica<H::Disk>,
+    state: &PartitionState,
+) -> bool {
+    let is_elected = host.replicas().config.get().is_some_and(|config| config.broker_id == state.leader)
+        && state.last_unclean_epoch > hosted.leader_epoch();
+    let offsets = hosted.log.offsets();
+    !is_elected
+        || offsets.durable_end_offset == offsets.log_end_offset
+        || host.store().all_durable().await.is_ok()
 }
 
 /// Parses and checks batches, and returns them with their offset ranges. Returns `None` if any is corrupt or

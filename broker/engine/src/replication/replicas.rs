@@ -33,7 +33,7 @@ const EARLY_CONTACTS_MAX: usize = 50_000;
 /// A shard's replicas and the outboxes of their followers.
 pub struct Replicas<D: Disk> {
     /// `None` until the broker is registered. No replica starts before that.
-    config: Cell<Option<ReplicaConfig>>,
+    pub(super) config: Cell<Option<ReplicaConfig>>,
     table: RefCell<AHashMap<TopicIdPartition, Rc<HostedReplica<D>>>>,
     /// Replicas that cannot start yet, with the partition states queued for them.
     starting: RefCell<BTreeMap<TopicIdPartition, Vec<PartitionState>>>,

@@ -220,3 +220,34 @@ fn a_follower_whose_gap_ends_inside_a_batch_of_the_new_leader_catches_up() {
     assert_eq!(iter_batches(&leader).count(), COMMON_END as usize + 1);
     assert!(follower == leader);
 }
+
+#[test]
+fn an_unclean_leader_syncs_its_log_before_it_leads() {
+    let mut cluster = Cluster::new(1, "1");
+    cluster.settle();
+    let (resume, resumed) = futures::channel::oneshot::channel::<()>();
+    let resumed = resumed.map(drop).shared();
+    cluster.nodes[ELECTED].disk.set_latency(move |_| resumed.clone().boxed_local());
+    append_batches(&mut cluster, 0, COMMON_END, 1);
+    cluster.exchange_frames(2);
+
+    let (id, leader) = (cluster.id(0), BrokerId(ELECTED as i32));
+    let mut state = cluster.image.partition(id).unwrap().clone();
+    let epoch = LeaderEpoch(state.leader_epoch.0 + 1);
+    (state.leader, state.leader_epoch, state.last_unclean_epoch) = (leader, epoch, epoch);
+    (state.partition_epoch, state.in_sync_replicas) =
+        (state.partition_epoch + 1, [leader].into_iter().collect());
+    cluster.replay(vec![MetadataRecord::PartitionChange {
+        topic_id: id.topic_id,
+        partition: id.partition,
+        state: state.into(),
+    }]);
+    cluster.publish();
+    let role = |cluster: &mut Cluster| {
+        cluster.advance_time(1);
+        cluster.nodes[ELECTED].process.as_ref().unwrap().host.replicas.get(&id).unwrap().role()
+    };
+    assert_eq!(role(&mut cluster), Role::Follower { leader: BrokerId(0) });
+    drop(resume);
+    assert_eq!(role(&mut cluster), Role::Leader { epoch_start: Offset(COMMON_END.into()) });
+}
