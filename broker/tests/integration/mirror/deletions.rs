@@ -47,12 +47,15 @@ fn records_that_a_drill_has_deleted_are_copied_again_before_a_promotion() {
 }
 
 #[test]
-fn a_resync_finds_a_trimmed_copy_before_it_is_reported() {
-    let (_east, west) = mirrored_pair();
+fn a_resync_keeps_the_cut_of_a_copy_that_a_drill_has_not_trimmed() {
+    let (mut east, west) = mirrored_pair();
     run(&west, "mirror failover dr --keep-source --wait 45");
-    run(&west, "records delete t --before 2 --execute");
+    let fail_back_ms = now_ms();
     run(&west, "mirror failback dr --wait 45");
-    run(&west, "mirror resync dr --wait 45");
+    await_cut(&west, fail_back_ms);
+    east.kill();
+    assert_has(&run(&west, "mirror resync dr --no-wait"), &["No partition has diverged"]);
+    run(&west, "mirror failover dr --consistent --wait 45");
     await_records(&west, &numbers(1..=3));
 }
 

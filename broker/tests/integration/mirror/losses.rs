@@ -84,6 +84,7 @@ fn a_copy_is_not_rebuilt_from_the_chunks_of_a_drill() {
     let rebuild = format!("log rebuild t --generation {generation} --execute");
     assert_has(&error_of(&target, &rebuild), &["still missing"]);
     run(&target, "log repair t --execute");
+    await_unhealthy(&target, "trimmed");
     run(&target, "mirror resync dr --wait 45");
     wait_until(|| try_brokerctl(&target, "consume t", "").is_ok_and(|text| text == "common\ngenuine\n"));
 }

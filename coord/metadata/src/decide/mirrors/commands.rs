@@ -367,17 +367,11 @@ impl Edit<'_> {
                 }
             }
         }
-        let is_selected = |id| ids.is_empty() || ids.contains(&id);
-        let has_diverged = mirror.partitions().any(|(id, partition)| {
-            is_selected(id.topic_id) && matches!(partition.state, PartitionState::Diverged(_))
-        });
-        // A trimmed copy is reported only after some seconds.
-        let checks_trimmed =
-            !has_diverged || mirror.problems.iter().any(|problem| problem.kind == ProblemKind::Trimmed);
+        let has_trimmed = mirror.problems.iter().any(|problem| problem.kind == ProblemKind::Trimmed);
         let count = self.set_states(&|id, topic, index| match &topic.partitions[index].state {
-            _ if !is_selected(id) => None,
+            _ if !ids.is_empty() && !ids.contains(&id) => None,
             // Only its leader knows whether it is one of them.
-            PartitionState::Copying if checks_trimmed && topic.partitions[index].may_lack_records() => {
+            PartitionState::Copying if has_trimmed && topic.partitions[index].may_lack_records() => {
                 Some(PartitionState::Resyncing(Resync::ToSource(None)))
             }
             PartitionState::Diverged(reason) => {
@@ -388,12 +382,15 @@ impl Edit<'_> {
         });
         if count == 0 {
             self.effect("No partition has diverged.");
+            if mirror.partitions().any(|(_, partition)| partition.may_lack_records()) {
+                self.warn("A trimmed copy is found some seconds after a failback or repair. If the mirror then reports one, resync again.");
+            }
             return Ok(());
         }
         self.warn_of_taken_names(mirror.topics.keys().copied().collect());
         let count = pluralize(count, "partition");
         self.effect(format!("In {count}, records that the source lacks move to TOPIC.diverged."));
-        if checks_trimmed {
+        if has_trimmed {
             self.effect("A trimmed partition moves there whole, and is copied again.");
         }
         if mirror.cut.is_some() {
