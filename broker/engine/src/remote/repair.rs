@@ -96,23 +96,24 @@ impl<'a, H: RemoteHost> ManifestEdit<'a, H> {
         let mut stored = objects.list(generations).await?;
         self.inventory.chunks.iter().for_each(|chunk| _ = stored.remove(&chunk.object));
         let mut found = objects.identify(&stored, self.host.wall_clock_ms().0).await?.chunks;
-        let holes = self.holes();
-        found.retain(|chunk| {
-            let removed = self.removed_offsets(chunk);
-            chunk.last_epoch <= self.writer.epoch
-                && holes.iter().all(|(hole, _)| hole.end.min(removed.end) <= hole.start.max(removed.start))
-        });
+        found.retain(|chunk| chunk.last_epoch <= self.writer.epoch);
         Ok(found)
     }
 
-    /// Returns the offsets of a chunk whose records a mirror's resync has removed. Their replacements have a
-    /// later epoch.
-    fn removed_offsets(&self, chunk: &FoundChunk) -> Range<Offset> {
-        let Extent { object, start, end, .. } = chunk.extent;
-        let mut epochs = self.writer.log.leader_epochs().into_iter();
-        let replaced = epochs.find(|entry| entry.epoch > chunk.last_epoch);
-        let replaced = replaced.filter(|_| self.manifest.has_truncated(object.generation));
-        replaced.map_or(end, |entry| entry.start_offset.max(start))..end
+    /// Returns `entry`, with a placeholder for its records below `end` that a mirror's resync has removed. Their
+    /// replacements have a later epoch.
+    fn without_removed(&self, entry: FoundChunk, end: Offset) -> Vec<FoundChunk> {
+        let (Extent { object, start, created_ms, .. }, end) = (entry.extent, end.min(entry.extent.end));
+        let mut since = self.manifest.generations().into_iter().skip_while(|it| *it != object.generation);
+        let is_truncated = !entry.extent.is_lost() && since.any(|it| self.manifest.has_truncated(it));
+        let later = self.writer.log.leader_epochs().into_iter().find(|it| it.epoch > entry.last_epoch);
+        match later.map(|later| later.start_offset.max(start)).filter(|from| is_truncated && *from < end) {
+            Some(from) => {
+                let removed = FoundChunk::lost(self.manifest.generation, from..end, created_ms);
+                (start < from).then_some(entry).into_iter().chain([removed]).collect()
+            }
+            None => vec![entry],
+        }
     }
 
     /// Returns entries that cover `hole`, trying `generations` in order. The last entry may extend past the
@@ -126,7 +127,9 @@ impl<'a, H: RemoteHost> ManifestEdit<'a, H> {
                 found.iter().copied().filter(|chunk| chunk.extent.object.generation == *generation).collect();
             let fill = |entry: &FoundChunk| match entry.extent.is_lost() {
                 true => {
-                    cover_range(&candidates, entry.extent.start..entry.extent.end, own_generation, now_ms)
+                    let Extent { start, end, .. } = entry.extent;
+                    let covering = cover_range(&candidates, start..end, own_generation, now_ms);
+                    covering.into_iter().flat_map(|entry| self.without_removed(entry, end)).collect()
                 }
                 false => vec![*entry],
             };
@@ -244,9 +247,9 @@ fn leader_writer<H: RemoteHost>(
 /// Returns the offset ranges within `hole` that `entries` covers with placeholders (`is_lost`) or with
 /// chunks.
 fn ranges(entries: &[FoundChunk], hole: &Range<Offset>, is_lost: bool) -> Vec<Range<Offset>> {
-    let runs = entries.chunk_by(|a, b| a.extent.is_lost() == b.extent.is_lost());
-    let runs = runs.filter(|run| run[0].extent.is_lost() == is_lost);
-    runs.map(|run| run[0].extent.start..run[run.len() - 1].extent.end.min(hole.end)).collect()
+    let runs = entries.chunk_by(|a, b| a.extent.is_lost() == b.extent.is_lost()).map(|run| run[0].extent);
+    let ends = runs.clone().skip(1).map(|next| next.start).chain([hole.end]);
+    runs.zip(ends).filter(|(run, _)| run.is_lost() == is_lost).map(|(run, end)| run.start..end).collect()
 }
 
 /// Returns the unlisted chunks of the manifest's generations or tiering epoch, and the missing offsets that

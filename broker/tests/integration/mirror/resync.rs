@@ -152,8 +152,9 @@ fn chunks_are_truncated_and_their_records_do_not_return_after_a_restart() {
 
 /// Returns an east with one chunk that spans the fork, and the west. Three large records have a block each.
 fn fork_within_a_chunk(bucket: &Bucket, evicts: bool) -> (Site, Site) {
-    let east =
-        Site::start(&bucket.settings(&["remote_upload_delay_max_ms=0", "restore_point_interval_ms=0"]));
+    let settings =
+        ["remote_upload_delay_max_ms=0", "restore_point_interval_ms=0", "remote_delete_delay_ms=3600000"];
+    let east = Site::start(&bucket.settings(&settings));
     run(&east, "topic create t --config remote.storage.enable=true --config remote.log.copy.disable=true");
     for word in ["first", "second", "third"] {
         brokerctl(&east, "produce t", &format!("{word} {}\n", "v".repeat(300_000)));
@@ -240,6 +241,27 @@ fn await_missing(broker: &RunningBroker, offsets: &str) {
 fn rebuild(broker: &RunningBroker, object: &Path) -> Result<String, (u8, String)> {
     let generation = object.parent().and_then(Path::file_name).expect("a directory").display();
     try_brokerctl(broker, &format!("log rebuild t --generation {generation} --execute"), "")
+}
+
+#[test]
+fn a_truncated_chunk_supplies_only_the_records_that_were_kept() {
+    let bucket = Bucket::new();
+    let (east, west) = fork_within_a_chunk(&bucket, true);
+    let original = bucket.chunks_with("second").remove(0);
+    brokerctl(&west, "produce t", "replacement\n");
+    run(&east, &format!("mirror failback dr --from {} --wait 45", west.kafka));
+    await_copied(&east, &west, "t");
+    await_tiered(&east, "t");
+    let later = [bucket.chunks_with("second"), bucket.chunks_with("replacement")].concat();
+    later
+        .iter()
+        .filter(|chunk| **chunk != original)
+        .for_each(|chunk| fs::remove_file(chunk).expect("removed"));
+
+    assert_has(&rebuild(&east, &original).expect_err("one record is lost").1, &["still missing"]);
+    await_missing(&east, "offsets 300 to 300 of t-0");
+    run(&east, "log repair t --execute");
+    assert_eq!(first_words(&east), ["first", "second", "third"]);
 }
 
 #[test]
