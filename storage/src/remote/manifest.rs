@@ -198,16 +198,11 @@ impl Manifest {
 
     /// Whether this manifest results from a truncation of `other`.
     pub fn is_truncation_of(&self, other: &Manifest) -> bool {
-        self.has_truncated(other.generation)
+        self.generations().contains(&Self::truncated_generation(other.generation))
     }
 
-    /// Whether this manifest results from a truncation of `generation`.
-    pub fn has_truncated(&self, generation: u64) -> bool {
-        self.generations().contains(&Self::truncated_generation(generation))
-    }
-
-    /// Keeps the tag of the tiering epoch.
-    fn truncated_generation(generation: u64) -> u64 {
+    /// The generation that a truncation of `generation` starts. It keeps the tag of the tiering epoch.
+    pub fn truncated_generation(generation: u64) -> u64 {
         generation >> 32 << 32 | u64::from((generation as u32).wrapping_add(1))
     }
 

@@ -15,7 +15,7 @@ use std::rc::Rc;
 
 use futures::FutureExt;
 use protocol::ErrorCode;
-use storage::remote::{Extent, FoundChunk, Inventory, Manifest, cover_range};
+use storage::remote::{Extent, FoundChunk, Inventory, Manifest, RemoteDamage, cover_range};
 use storage::{Offset, PartitionLog, TopicIdPartition};
 
 use super::backup::BackupError;
@@ -100,19 +100,27 @@ impl<'a, H: RemoteHost> ManifestEdit<'a, H> {
         Ok(found)
     }
 
-    /// Returns `entry`, with a placeholder for its records below `end` that a mirror's resync has removed. Their
+    /// Whether a mirror's resync has truncated `generation` or a descendant. After a loss of the catalog, only the
+    /// chunks in `found` show that.
+    fn is_truncated(&self, generation: u64, found: &[FoundChunk]) -> bool {
+        let listed = self.manifest.generations();
+        let exists =
+            |it| listed.contains(&it) || found.iter().any(|chunk| chunk.extent.object.generation == it);
+        let descendants = listed.iter().copied().skip_while(|it| *it != generation).skip(1);
+        descendants.chain([generation]).map(Manifest::truncated_generation).any(exists)
+    }
+
+    /// Returns `entry` of a truncated generation, with a placeholder for its removed records below `end`. Their
     /// replacements have a later epoch.
     fn without_removed(&self, entry: FoundChunk, end: Offset) -> Vec<FoundChunk> {
-        let (Extent { object, start, created_ms, .. }, end) = (entry.extent, end.min(entry.extent.end));
-        let mut since = self.manifest.generations().into_iter().skip_while(|it| *it != object.generation);
-        let is_truncated = !entry.extent.is_lost() && since.any(|it| self.manifest.has_truncated(it));
+        let (Extent { start, created_ms, .. }, end) = (entry.extent, end.min(entry.extent.end));
         let later = self.writer.log.leader_epochs().into_iter().find(|it| it.epoch > entry.last_epoch);
-        match later.map(|later| later.start_offset.max(start)).filter(|from| is_truncated && *from < end) {
-            Some(from) => {
+        match later.map(|later| later.start_offset.max(start)).filter(|from| *from < end) {
+            Some(from) if !entry.extent.is_lost() => {
                 let removed = FoundChunk::lost(self.manifest.generation, from..end, created_ms);
                 (start < from).then_some(entry).into_iter().chain([removed]).collect()
             }
-            None => vec![entry],
+            _ => vec![entry],
         }
     }
 
@@ -125,11 +133,14 @@ impl<'a, H: RemoteHost> ManifestEdit<'a, H> {
         for generation in generations {
             let candidates: Vec<_> =
                 found.iter().copied().filter(|chunk| chunk.extent.object.generation == *generation).collect();
+            let is_truncated = self.is_truncated(*generation, found);
             let fill = |entry: &FoundChunk| match entry.extent.is_lost() {
                 true => {
                     let Extent { start, end, .. } = entry.extent;
                     let covering = cover_range(&candidates, start..end, own_generation, now_ms);
-                    covering.into_iter().flat_map(|entry| self.without_removed(entry, end)).collect()
+                    let kept =
+                        |entry| if is_truncated { self.without_removed(entry, end) } else { vec![entry] };
+                    covering.into_iter().flat_map(kept).collect()
                 }
                 false => vec![*entry],
             };
@@ -158,7 +169,7 @@ impl<'a, H: RemoteHost> ManifestEdit<'a, H> {
             return Ok(());
         }
         let mut next = self.writer.log.local_start_offset().clamp(old.start, old.end);
-        let covers_whole_chunk = |damage: &storage::remote::RemoteDamage| {
+        let covers_whole_chunk = |damage: &RemoteDamage| {
             damage.extent == *old && damage.offsets == (old.start.max(self.manifest.log_start)..old.end)
         };
         let mut new = Vec::new();
@@ -306,14 +317,14 @@ async fn run_rebuild<H: RemoteHost>(
     let mut missing = Vec::new();
     for (hole, _) in edit.holes() {
         let entries = edit.cover(&found, &hole, &chosen);
-        missing.extend(ranges(&entries, &hole, true));
+        let lost = ranges(&entries, &hole, true);
         // A placeholder must not replace a partly intact chunk.
-        let is_partly_intact = inventory.damage.iter().any(|damage| {
-            hole.contains(&damage.extent.start)
-                && damage.offsets != (damage.extent.start.max(manifest.log_start)..damage.extent.end)
+        let hides_intact = inventory.damage.iter().any(|RemoteDamage { extent, offsets, .. }| {
+            *offsets != (extent.start.max(manifest.log_start)..extent.end)
+                && lost.iter().any(|lost| lost.start < extent.end && extent.start < lost.end)
         });
-        let lost = entries.iter().filter(|entry| entry.extent.is_lost()).count();
-        if !options.validate_only && lost < entries.len() && (lost == 0 || !is_partly_intact) {
+        missing.extend(lost);
+        if !options.validate_only && entries.iter().any(|entry| !entry.extent.is_lost()) && !hides_intact {
             announce(hole.clone()).await?;
             edit.fill(&hole, &entries).await?;
         }

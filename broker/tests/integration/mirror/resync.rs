@@ -243,20 +243,43 @@ fn rebuild(broker: &RunningBroker, object: &Path) -> Result<String, (u8, String)
     try_brokerctl(broker, &format!("log rebuild t --generation {generation} --execute"), "")
 }
 
-#[test]
-fn a_truncated_chunk_supplies_only_the_records_that_were_kept() {
-    let bucket = Bucket::new();
-    let (east, west) = fork_within_a_chunk(&bucket, true);
+/// Returns an east that has replaced its last record, the west, and the chunk from before the failback.
+fn replace_last_record(bucket: &Bucket) -> (Site, Site, PathBuf) {
+    let (east, west) = fork_within_a_chunk(bucket, true);
     let original = bucket.chunks_with("second").remove(0);
     brokerctl(&west, "produce t", "replacement\n");
     run(&east, &format!("mirror failback dr --from {} --wait 45", west.kafka));
     await_copied(&east, &west, "t");
     await_tiered(&east, "t");
-    let later = [bucket.chunks_with("second"), bucket.chunks_with("replacement")].concat();
-    later
-        .iter()
-        .filter(|chunk| **chunk != original)
-        .for_each(|chunk| fs::remove_file(chunk).expect("removed"));
+    (east, west, original)
+}
+
+#[test]
+fn removed_records_do_not_return_after_a_loss_of_the_catalog() {
+    let bucket = Bucket::new();
+    let (mut east, _west, original) = replace_last_record(&bucket);
+    assert_eq!(east.broker.take().expect("running").terminate(), Some(0));
+    let logs = fs::read_dir(east.data_dir().join("topics")).expect("a directory").flatten();
+    for log in logs.filter(|log| log.file_name().to_string_lossy().starts_with("__remote_logs-")) {
+        fs::remove_dir_all(log.path()).expect("removed");
+    }
+    east.restart();
+    error_of(&east, "log verify __remote_logs");
+    run(&east, "log repair __remote_logs --execute");
+    await_missing(&east, "offsets 0 to 300 of t-0");
+    assert_has(&rebuild(&east, &original).expect_err("one record is removed").1, &["still missing"]);
+    rebuild(&east, &bucket.chunks_with("replacement")[0]).expect("rebuilt");
+    assert_eq!(run(&east, "consume t --from 299"), "299\nreplacement\n");
+}
+
+#[test]
+fn a_truncated_chunk_supplies_only_the_records_that_were_kept() {
+    let bucket = Bucket::new();
+    let (east, _west, original) = replace_last_record(&bucket);
+    let copy = bucket.chunks_with("second").into_iter().find(|chunk| *chunk != original).expect("a copy");
+    corrupt("second", &copy);
+    fs::remove_file(&bucket.chunks_with("replacement")[0]).expect("removed");
+    error_of(&east, "log verify t");
 
     assert_has(&rebuild(&east, &original).expect_err("one record is lost").1, &["still missing"]);
     await_missing(&east, "offsets 300 to 300 of t-0");
